@@ -5,14 +5,14 @@ use bramble_core::command::{Command, Rejection};
 use bramble_core::level::LEVEL;
 use bramble_core::model::{NodeId, NodeRole, State};
 use bramble_master::acme::{Acme, AcmeServer};
-use bramble_master::alert_board::AlertBoard;
 use bramble_master::backup::{AutomaticBackups, BackupSource, Backups};
 use bramble_master::callers::Callers;
 use bramble_master::consensus::{Consensus, ConsensusConfig, ConsensusError, Members};
-use bramble_master::control::{Control, LoopDiagnostics, count_ttls};
+use bramble_master::control::{Control, count_ttls};
 use bramble_master::dispatcher::Dispatcher;
 use bramble_master::events::{self, Hub};
 use bramble_master::kv::{Replica, Router};
+use bramble_master::leader::LeaderState;
 use bramble_master::leader_loops::LeaderLoops;
 use bramble_master::masters::{self, LeaderRoute, Masters, PeerMasters, Relayed};
 use bramble_master::membership::administration::Administration;
@@ -26,7 +26,6 @@ use bramble_master::membership::provisional::Provisional;
 use bramble_master::membership::revocation::Revocation;
 use bramble_master::membership::roster::Roster;
 use bramble_master::node_tls::ApiTls;
-use bramble_master::offers::OfferBook;
 use bramble_master::peers::Peers;
 use bramble_master::propose::{Propose, ProposeError};
 use bramble_master::raft_members::Membership;
@@ -35,7 +34,9 @@ use bramble_master::streams::OpenStream;
 use bramble_master::vault::Vault;
 use bramble_master::webhook::Webhook;
 use bramble_master_api::log_levels::LogLevels;
-use bramble_master_api::{self as api, Api, ApiConfig, Listeners, LocalStateSource, ServeError};
+use bramble_master_api::{
+    self as api, Api, ApiConfig, ControlPlane, Listeners, LocalStateSource, ServeError,
+};
 use bramble_net::{Alpn, Endpoint, JoinToken, Link, Links, serve_join};
 use parking_lot::Mutex;
 use std::path::PathBuf;
@@ -148,8 +149,7 @@ impl Master {
         let stop = CancellationToken::new();
         let leadership = consensus.leadership();
         let directory = config.links.directory().clone();
-        let offers = Arc::new(OfferBook::default());
-        let diagnostics = Arc::new(LoopDiagnostics::default());
+        let leader_state = Arc::new(LeaderState::default());
         let vault = Arc::new(Vault::new(&key, store.clone(), propose.clone()));
         let authority = Arc::new(Authority {
             store: store.clone(),
@@ -161,7 +161,7 @@ impl Master {
         let dispatcher = Dispatcher::new(
             store.clone(),
             propose.clone(),
-            offers.clone(),
+            leader_state.clone(),
             vault.clone(),
             consensus.clone(),
             leadership.clone(),
@@ -231,8 +231,7 @@ impl Master {
             frameworks: frameworks.clone(),
             store: store.clone(),
             propose: propose.clone(),
-            offers: offers.clone(),
-            diagnostics: diagnostics.clone(),
+            leader_state: leader_state.clone(),
             streams: dispatcher.clone(),
             vault: vault.clone(),
             node_id: local_id.clone(),
@@ -252,14 +251,12 @@ impl Master {
         );
         let acme = Arc::new(acme);
         let hub = Arc::new(Hub::new(store.clock().clone()));
-        let alert_board = Arc::new(AlertBoard::default());
         let leader_loops = LeaderLoops {
             consensus: consensus.clone(),
             control,
             dispatcher: dispatcher.clone(),
             ca: authority.clone(),
             acme: acme.clone(),
-            alert_board: alert_board.clone(),
             agent_timeout: config.agent_timeout,
             hub: hub.clone(),
             address: format!("{}:{}", config.api.hostname, config.listeners.http().port()),
@@ -304,32 +301,32 @@ impl Master {
             acme_hosts,
             cached: Mutex::default(),
         };
+        let control_plane = ControlPlane {
+            propose,
+            gate: consensus.clone(),
+            frameworks,
+            events: hub,
+            vault,
+            certificates: Arc::new(move || acme.certificates()),
+            token: Arc::new(move || tokens.token().ok().map(|token| token.to_string())),
+            backup,
+            step_down: Arc::new(move || drop(tokio::spawn(step_down(stepping_down.clone())))),
+            administration,
+            roster,
+            callers: callers.clone(),
+        };
         let api = Api {
             node_id: local_id,
             name: config.api.hostname.clone(),
-            alert_board,
             store: store.clone(),
-            propose,
+            leader_state,
             streams: dispatcher.clone(),
-            queue: diagnostics,
-            frameworks,
-            offers,
-            events: hub,
-            vault,
-            certificates: Some(Arc::new(move || acme.certificates())),
             tls: Arc::new(move || https.config()),
-            token: Arc::new(move || tokens.token().ok().map(|token| token.to_string())),
             masters: Arc::new(peer_masters),
-            gate: consensus.clone(),
             local_state: config.local_state,
-            has_state: true,
-            backup,
-            step_down: Arc::new(move || drop(tokio::spawn(step_down(stepping_down.clone())))),
             levels: config.levels,
-            administration: Some(administration),
-            roster: Some(roster),
-            callers: callers.clone(),
             dismissal,
+            control_plane: Some(Arc::new(control_plane)),
         };
         if let Some(url) = config.webhook {
             let (api, webhook) = (api.clone(), Webhook { url, store: api.store.clone() });

@@ -2,22 +2,14 @@
 //!
 //! Its only state is the node's own tasks, which it serves only while no master is reachable.
 
-use bramble_core::command::{Command, Requester};
-use bramble_core::model::{AgentId, AppId, NodeId, State};
-use bramble_master::backup::BackupError;
-use bramble_master::events::Hub;
-use bramble_master::findings::{AppDiagnostics, QueueEntry};
+use bramble_core::model::{AgentId, NodeId, State};
 use bramble_master::masters::Masters;
-use bramble_master::offers::OfferBook;
-use bramble_master::proof::{ReadError, ReadFuture, ReadGate};
-use bramble_master::propose::{Propose, ProposeError, ProposeFuture};
 use bramble_master::store::Store;
 use bramble_master::streams::{AgentStream, OpenStream, StreamError, StreamFuture};
-use bramble_master::vault::Vault;
 use bramble_master_api::log_levels::LogLevels;
 use bramble_master_api::{
     self as api, Api, ApiConfig, Listeners, LocalStateSource, RELAYED_WAITING_MAX, ServeError,
-    StepDown, TlsSource,
+    TlsSource,
 };
 use bramble_net::{CloseReason, Links, NodeKey};
 use bramble_protocol::message::StreamRequest;
@@ -52,35 +44,18 @@ pub struct Relay {
 impl Relay {
     /// Starts serving the API. Must be called inside a tokio runtime.
     pub fn start(config: RelayConfig<'_>) -> Relay {
-        let store = Arc::new(Store::new(State::default()));
-        let no_master = Arc::new(NoMaster);
-        let step_down: StepDown = Arc::new(|| {});
         let api = Api {
             node_id: config.key.node_id(),
             name: config.api.hostname.clone(),
-            alert_board: Arc::default(),
-            store: store.clone(),
-            propose: no_master.clone(),
+            store: Arc::new(Store::new(State::default())),
+            leader_state: Arc::default(),
             streams: Arc::new(LocalAgent { node: config.key.node_id(), links: config.links }),
-            queue: no_master.clone(),
-            frameworks: Arc::default(),
-            offers: Arc::new(OfferBook::default()),
-            events: Arc::new(Hub::new(store.clock().clone())),
-            vault: Arc::new(Vault::new(config.key, store, no_master.clone())),
-            certificates: None,
             tls: config.tls,
-            token: Arc::new(|| None),
             masters: config.masters,
-            gate: no_master,
             local_state: Some(config.local_state),
-            has_state: false,
-            step_down,
-            backup: Arc::new(|| Err(BackupError::NoMaster)),
             levels: config.levels,
-            administration: None,
-            roster: None,
-            callers: Arc::default(),
             dismissal: config.dismissal,
+            control_plane: None,
         };
         // Other nodes never forward requests to a node that is not a master.
         let (_, relayed) = mpsc::channel(RELAYED_WAITING_MAX);
@@ -97,21 +72,6 @@ impl Relay {
             Ok(Err(error)) => tracing::warn!(%error, "API server did not shut down cleanly"),
             Err(error) => tracing::error!(%error, "API server panicked"),
         }
-    }
-}
-
-/// A stub for the master's modules on a node that is not a master.
-struct NoMaster;
-
-impl Propose for NoMaster {
-    fn propose_for(&self, _: Command, _: Option<Requester>) -> ProposeFuture<'_> {
-        Box::pin(std::future::ready(Err(ProposeError::NotLeader)))
-    }
-}
-
-impl ReadGate for NoMaster {
-    fn read_barrier(&self) -> ReadFuture<'_> {
-        Box::pin(std::future::ready(Err(ReadError::NotLeader)))
     }
 }
 
@@ -133,15 +93,5 @@ impl OpenStream for LocalAgent {
 
     fn connected(&self) -> Vec<AgentId> {
         vec![self.node.agent()]
-    }
-}
-
-impl AppDiagnostics for NoMaster {
-    fn refusals(&self, _app: &AppId) -> Option<QueueEntry> {
-        None
-    }
-
-    fn metric_error(&self, _app: &AppId) -> Option<String> {
-        None
     }
 }

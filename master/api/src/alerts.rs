@@ -12,8 +12,8 @@ impl Api {
         if !matches!(*self.masters.leader_route().borrow(), LeaderRoute::Local { .. }) {
             return vec![self.outage().await];
         }
-        let offers = self.offers.current();
-        let lost_logs = self.roster.iter().flat_map(|roster| roster.membership.lost_logs());
+        let offers = self.leader_state.offers.current();
+        let lost_logs = self.roster().into_iter().flat_map(|roster| roster.membership.lost_logs());
         let lost_logs: Vec<NodeId> = lost_logs.collect();
         let mut alerts = self.store.read(|state| {
             let mut alerts = derived_alerts(state, &offers, self.store.now());
@@ -26,13 +26,13 @@ impl Api {
                 )
             }));
             alerts.extend(self.clone_alerts(state));
-            let (book, now) = (&self.offers.volumes, self.store.now());
+            let (book, now) = (&self.leader_state.volumes, self.store.now());
             alerts.extend(book.read(|reports| {
                 VolumeFacts { state, reports, voters: book.voters(), now }.alerts()
             }));
             alerts
         });
-        alerts.extend(self.alert_board.current());
+        alerts.extend(self.leader_state.alerts.current());
         alerts.sort_by_key(|alert| alert.kind.scope());
         alerts
     }
@@ -52,7 +52,7 @@ impl Api {
         let Some(rejection) = self.dismissal() else {
             let reason = self.no_leader_reason().await;
             let is_alive =
-                self.roster.as_ref().is_some_and(|roster| roster.membership.hears_from_leader());
+                self.roster().is_some_and(|roster| roster.membership.hears_from_leader());
             let route = self.masters.leader_route().borrow().clone();
             return match route {
                 LeaderRoute::Remote(leader) if is_alive => {
@@ -69,7 +69,9 @@ impl Api {
     }
 
     fn clone_alerts(&self, state: &State) -> impl Iterator<Item = Alert> {
-        self.callers.cloned(|_| String::new()).into_iter().map(|clone| {
+        let clones =
+            self.control_plane.iter().flat_map(|master| master.callers.cloned(|_| String::new()));
+        clones.map(|clone| {
             let (first, second) = (clone.address, clone.refused);
             AlertSubject::node(state, &NodeId::new(clone.id).agent()).alert(
                 AlertKind::NodeCloned,

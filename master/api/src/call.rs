@@ -140,7 +140,7 @@ impl RequestContext {
                 "no node can join a node in trial mode (--isolation none). Start a cluster with `sudo bramble up`",
             ));
         }
-        (self.api().token)().ok_or(ApiError::NoToken)
+        (self.api().master()?.token)().ok_or(ApiError::NoToken)
     }
 
     /// Applies the defaults from this node's settings to a body that defines apps, pods or groups.

@@ -42,7 +42,7 @@ async fn commit_for(
     call.api().store.read(|state| admission::check(state, &command))?;
     let (api, sees_orphans) = (&call.shared.api, call.api_override.is_none());
     api.store.read(|state| {
-        api.offers
+        api.leader_state
             .volumes
             .read(|reports| admission::check_orphans(state, reports, &command, sees_orphans))
     })?;
@@ -53,7 +53,8 @@ async fn commit_for(
         user: call.principal.user().map(|login| login.name.clone()),
         of_one_app: single_app,
     };
-    Ok(with_propose_timeout(call.api().propose.propose_for(command, Some(requester))).await??)
+    Ok(with_propose_timeout(call.api().master()?.propose.propose_for(command, Some(requester)))
+        .await??)
 }
 
 /// Waits for a proposal, with a timeout.
@@ -170,7 +171,7 @@ fn started(api: &Api, id: DeploymentId, committed: &Committed) -> StartedDeploym
 }
 
 fn publish_failure(api: &Api, affected: &[AppId], error: &ApiError) {
-    api.events.publish(EventBody::GroupChangeFailed {
+    api.publish(EventBody::GroupChangeFailed {
         group_id: group_of(affected),
         version: timestamp::format(api.store.now()),
         reason: error.message(),

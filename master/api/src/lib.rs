@@ -47,16 +47,14 @@ pub use waiting::while_waiting;
 use crate::artifact_store::Artifacts;
 use crate::log_levels::LogLevels;
 use bramble_core::model::{NodeId, State};
-use bramble_master::alert_board::AlertBoard;
 use bramble_master::backup::BackupSource;
 use bramble_master::callers::Callers;
 use bramble_master::events::Hub;
-use bramble_master::findings::AppDiagnostics;
 use bramble_master::frameworks::Frameworks;
+use bramble_master::leader::{Leader, LeaderState};
 use bramble_master::masters::{Masters, Relayed};
 use bramble_master::membership::administration::Administration;
 use bramble_master::membership::roster::Roster;
-use bramble_master::offers::OfferBook;
 use bramble_master::proof::ReadGate;
 use bramble_master::propose::Propose;
 use bramble_master::store::Store;
@@ -64,7 +62,9 @@ use bramble_master::streams::OpenStream;
 use bramble_master::vault::Vault;
 use bramble_net::CloseReason;
 use bramble_protocol::native::HostCertificate;
+use bramble_protocol::rest::event::EventBody;
 use bramble_protocol::usage::UsageReport;
+use error::ApiError;
 use rustls::ServerConfig;
 use std::future::Future;
 use std::io;
@@ -112,13 +112,6 @@ pub struct ApiConfig {
     pub bind_paths: BindSink,
 }
 
-impl Api {
-    pub(crate) fn leader(&self) -> bramble_master::backup::Leader {
-        let Api { store, propose, streams, offers, vault, .. } = self.clone();
-        bramble_master::backup::Leader { store, propose, streams, offers, vault }
-    }
-}
-
 /// Lets a group's apps mount paths of this node. The error is a message for the user.
 pub type BindSink = Arc<
     dyn Fn(
@@ -158,44 +151,70 @@ pub type TlsSource = Arc<dyn Fn() -> Option<Arc<ServerConfig>> + Send + Sync>;
 /// Makes this master step down as leader shortly.
 pub type StepDown = Arc<dyn Fn() + Send + Sync>;
 
-/// The modules that the API reads and calls.
+/// What the API reads and calls on every node.
 #[derive(Clone)]
 pub struct Api {
-    /// This node's id.
     pub node_id: NodeId,
     pub name: String,
+    /// The state from which requests are served. It is empty on a node without a master.
     pub store: Arc<Store>,
-    pub propose: Arc<dyn Propose>,
+    pub leader_state: Arc<LeaderState>,
     pub streams: Arc<dyn OpenStream>,
-    pub queue: Arc<dyn AppDiagnostics>,
-    pub offers: Arc<OfferBook>,
-    pub alert_board: Arc<AlertBoard>,
+    pub tls: TlsSource,
+    pub masters: Arc<dyn Masters>,
+    /// The tasks as this node's agent reports them, shown while no master is reachable.
+    pub local_state: Option<LocalStateSource>,
+    pub levels: Arc<dyn LogLevels>,
+    /// Set if the cluster has rejected this node.
+    pub dismissal: watch::Receiver<Option<CloseReason>>,
+    /// `None` on an agent-only node, which forwards the requests that need it.
+    pub control_plane: Option<Arc<ControlPlane>>,
+}
+
+/// What the API reads and calls on a master.
+pub struct ControlPlane {
+    pub propose: Arc<dyn Propose>,
+    pub gate: Arc<dyn ReadGate>,
     pub frameworks: Arc<Frameworks>,
     pub events: Arc<Hub>,
     pub vault: Arc<Vault>,
-    /// Only on a master.
-    pub certificates: Option<CertificateSource>,
-    pub tls: TlsSource,
+    pub certificates: CertificateSource,
     pub token: TokenSource,
-    pub masters: Arc<dyn Masters>,
-    pub gate: Arc<dyn ReadGate>,
-    /// The tasks as this node's agent reports them, shown while no master is reachable.
-    pub local_state: Option<LocalStateSource>,
-    /// Whether `store` has the cluster's state, which is true on masters.
-    pub has_state: bool,
     pub backup: BackupSource,
     pub step_down: StepDown,
-    pub levels: Arc<dyn LogLevels>,
-    /// Only on a master.
-    pub administration: Option<Arc<Administration>>,
-    /// Only on a master.
-    pub roster: Option<Arc<Roster>>,
+    pub administration: Arc<Administration>,
+    pub roster: Arc<Roster>,
     pub callers: Arc<Callers>,
-    /// Set if the cluster has rejected this node.
-    pub dismissal: watch::Receiver<Option<CloseReason>>,
 }
 
 impl Api {
+    /// # Errors
+    /// This node is not a master.
+    pub(crate) fn master(&self) -> Result<&ControlPlane, ApiError> {
+        self.control_plane.as_deref().ok_or(ApiError::NoLeader)
+    }
+
+    pub(crate) fn is_master(&self) -> bool {
+        self.control_plane.is_some()
+    }
+
+    pub(crate) fn roster(&self) -> Option<&Roster> {
+        Some(&self.control_plane.as_ref()?.roster)
+    }
+
+    pub(crate) fn leader(&self) -> Result<Leader, ApiError> {
+        let ControlPlane { propose, vault, .. } = self.master()?;
+        let Api { store, streams, leader_state, .. } = self.clone();
+        Ok(Leader { store, streams, leader_state, propose: propose.clone(), vault: vault.clone() })
+    }
+
+    /// Only a master has subscribers.
+    pub(crate) fn publish(&self, event: EventBody) {
+        if let Some(master) = &self.control_plane {
+            master.events.publish(event);
+        }
+    }
+
     /// Explains why no leader is available.
     pub(crate) async fn no_leader_reason(&self) -> String {
         let Some(damage) = self.log_damage() else {
@@ -209,19 +228,19 @@ impl Api {
     }
 
     fn log_damage(&self) -> Option<String> {
-        self.roster.as_ref()?.membership.log_damage()
+        self.roster()?.membership.log_damage()
     }
 
     /// Returns whether `store` can substitute for the leader's state. A master that has lost its
     /// log has an empty store, which would wrongly report that there are no apps.
     pub(crate) fn has_cluster_state(&self) -> bool {
-        self.has_state && self.log_damage().is_none()
+        self.is_master() && self.log_damage().is_none()
     }
 
     /// Returns why the cluster has rejected this node, if it has. A master can also learn of its
     /// removal from its own log.
     pub(crate) fn dismissal(&self) -> Option<CloseReason> {
-        let local_id = self.roster.as_ref().map(|roster| &roster.node_id);
+        let local_id = self.roster().map(|roster| &roster.node_id);
         let removed =
             self.store.read(|s| local_id.is_some_and(|local_id| s.removed.contains_key(local_id)));
         (*self.dismissal.borrow()).or(removed.then_some(CloseReason::Removed))

@@ -248,7 +248,7 @@ fn traffic_metrics(out: &mut PrometheusText, traffic: &BTreeMap<AppId, AppTraffi
 /// counted once.
 fn master_metrics(out: &mut PrometheusText, call: &RequestContext) {
     let (api, is_leader) = (&call.shared.api, call.shared.is_leader());
-    if !api.has_state {
+    if !api.is_master() {
         return;
     }
     out.metric("bramble_raft_leader", "gauge", "1 on the leader.", u8::from(is_leader));

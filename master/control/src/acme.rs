@@ -16,8 +16,8 @@ mod settings;
 
 pub use settings::{AcmeServer, DnsChallenge, dns_server, host_error};
 
-use crate::alert_board::AlertBoard;
 use crate::dispatcher::{Dispatcher, Origin, ServedCertificate};
+use crate::leader::alert_board::AlertBoard;
 use crate::propose::Propose;
 use crate::store::Store;
 use crate::vault::{Vault, VaultError};

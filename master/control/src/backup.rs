@@ -8,7 +8,6 @@
 mod automatic;
 mod exec;
 mod full;
-mod leader;
 pub mod offsite;
 mod pause;
 mod restore;
@@ -16,7 +15,6 @@ mod saved;
 
 pub use automatic::AutomaticBackups;
 pub use full::{Destination, FullBackup, loaded_images};
-pub use leader::{Directory, DirectorySource, Leader, Outcome};
 pub use restore::{Restored, restore};
 pub use saved::SavedCluster;
 

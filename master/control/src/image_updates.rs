@@ -1,6 +1,6 @@
 //! Resolves image tags at their registries, and prepares an app's update to a new digest.
 
-use crate::backup::{Leader, Outcome};
+use crate::leader::{Leader, Outcome};
 use bramble_core::command::{AppChange, Command};
 use bramble_core::deploy::{ImagePull, image_pulls};
 use bramble_core::level;

@@ -1,7 +1,6 @@
 //! The loops that a master runs while it is the leader.
 
 use crate::acme::Acme;
-use crate::alert_board::AlertBoard;
 use crate::consensus::Consensus;
 use crate::control::{self, Control};
 use crate::dispatcher::Dispatcher;
@@ -19,7 +18,6 @@ pub struct LeaderLoops {
     pub dispatcher: Arc<Dispatcher>,
     pub ca: Arc<Authority>,
     pub acme: Arc<Acme>,
-    pub alert_board: Arc<AlertBoard>,
     pub agent_timeout: Duration,
     pub hub: Arc<Hub>,
     /// The `host:port` of this master's API, for the event that announces the leader.
@@ -53,7 +51,7 @@ impl LeaderLoops {
                     tracing::error!(%error, task, "leader task panicked");
                 }
             }
-            self.alert_board.clear();
+            self.control.leader_state.alerts.clear();
             self.hub.publish(EventBody::SchedulerDisconnected {});
         }
     }
@@ -61,12 +59,11 @@ impl LeaderLoops {
     fn begin(&self, term: &CancellationToken) -> [(&'static str, JoinHandle<()>); 6] {
         let (dispatcher, timeout, liveness_stop) =
             (self.dispatcher.clone(), self.agent_timeout, term.clone());
-        let replication =
-            self.dispatcher.clone().copy_images(self.alert_board.clone(), term.clone());
+        let replication = self.dispatcher.clone().copy_images(term.clone());
         let (authority, keys_stop) = (self.ca.clone(), term.clone());
         let (hub, store) = (self.hub.clone(), self.control.store.clone());
         let (acme, acme_stop) = (self.acme.clone(), term.clone());
-        let board = self.alert_board.clone();
+        let leader_state = self.control.leader_state.clone();
         [
             ("control loops", tokio::spawn(control::run(self.control.clone(), term.clone()))),
             (
@@ -79,7 +76,10 @@ impl LeaderLoops {
                 tokio::spawn(async move { authority.maintain_keys(keys_stop).await }),
             ),
             ("image replication", tokio::spawn(replication)),
-            ("ACME orders", tokio::spawn(async move { acme.run(&board, acme_stop).await })),
+            (
+                "ACME orders",
+                tokio::spawn(async move { acme.run(&leader_state.alerts, acme_stop).await }),
+            ),
         ]
     }
 }

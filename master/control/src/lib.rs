@@ -5,9 +5,7 @@
 //! agents, and only `consensus` calls `core::state_machine::apply`.
 
 pub mod acme;
-pub mod alert_board;
 pub mod backup;
-pub mod backup_activity;
 pub mod callers;
 pub mod clock;
 pub mod consensus;
@@ -15,27 +13,23 @@ pub mod control;
 mod debounce;
 pub mod dispatcher;
 pub mod events;
-pub mod findings;
 pub mod frameworks;
-pub mod holders;
 pub mod image_updates;
 pub mod key_watchers;
 pub mod kv;
+pub mod leader;
 pub mod leader_loops;
 pub mod masters;
 pub mod membership;
 pub mod node_tls;
-pub mod offers;
 pub mod peer_contacts;
 pub mod peers;
 pub mod proof;
 pub mod propose;
-mod pull_claims;
 pub mod raft_members;
 pub mod store;
 pub mod streams;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod vault;
-pub mod volume_reports;
 pub mod webhook;

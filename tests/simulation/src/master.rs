@@ -17,7 +17,7 @@ use bramble_master::consensus::{
 use bramble_master::control::{self, Control};
 use bramble_master::dispatcher::Dispatcher;
 use bramble_master::frameworks::Calls;
-use bramble_master::offers::OfferBook;
+use bramble_master::leader::LeaderState;
 use bramble_master::peer_contacts::PeerContacts;
 use bramble_master::propose::{Propose, ProposeError};
 use bramble_master::store::Store;
@@ -64,7 +64,7 @@ pub struct MasterNode {
 pub struct MasterHandles {
     pub consensus: Arc<Consensus>,
     pub store: Arc<Store>,
-    pub offers: Arc<OfferBook>,
+    pub leader_state: Arc<LeaderState>,
 }
 
 /// The time of the last heartbeat from each other master.
@@ -150,13 +150,14 @@ impl MasterNode {
         }
         let propose: Arc<dyn Propose> = consensus.clone();
         let statuses = planted::statuses(planted, &propose);
-        let offers = Arc::new(planted::offers(planted));
+        let leader_state =
+            Arc::new(LeaderState { offers: planted::offers(planted), ..<_>::default() });
         let vault = Arc::new(Vault::new(&self.key, store.clone(), propose.clone()));
         let (leadership, directory) = (consensus.leadership(), Arc::default());
         let dispatcher = Dispatcher::new(
             store.clone(),
             statuses,
-            offers.clone(),
+            leader_state.clone(),
             vault.clone(),
             consensus.clone(),
             leadership,
@@ -168,15 +169,15 @@ impl MasterNode {
             frameworks: Arc::default(),
             store: store.clone(),
             propose: propose.clone(),
-            offers: offers.clone(),
+            leader_state: leader_state.clone(),
         };
         self.schedulers.iter().for_each(|schedulers| schedulers.spawn(&calls));
         let control = Control {
             backup: Arc::new(|| Err(bramble_master::backup::BackupError::NoMaster)),
             store: store.clone(),
             propose,
-            offers: offers.clone(),
-            diagnostics: Arc::default(),
+            leader_state: leader_state.clone(),
+
             frameworks: calls.frameworks,
             streams: dispatcher.clone(),
             vault,
@@ -190,7 +191,7 @@ impl MasterNode {
         tokio::spawn(send_heartbeats(port.clone(), masters.len()));
         tokio::spawn(run_leader_loops(consensus.clone(), control, dispatcher.clone()));
         tokio::spawn(self.reads.run(consensus.clone(), store.clone(), planted));
-        let handles = MasterHandles { consensus: consensus.clone(), store, offers };
+        let handles = MasterHandles { consensus: consensus.clone(), store, leader_state };
         if let Some(storage) = self.storage {
             Operator { master: handles.clone(), port: port.clone(), storage, planted }.spawn();
         }

@@ -11,7 +11,7 @@ use bramble_core::model::{
 };
 use bramble_core::{state_machine, volumes};
 use bramble_master::consensus::simulated::ApplyEntry;
-use bramble_master::offers::OfferBook;
+use bramble_master::leader::offers::OfferBook;
 use bramble_master::propose::{Committed, Propose, ProposeFuture};
 use bramble_net::{read_frame, write_frame};
 use bramble_protocol::message::ToAgent;

@@ -51,7 +51,7 @@ resources! {
     "/redirect", Leader { GET View Any => |call, _, _| Ok(mesos::redirect(call)) }
     "/teardown", Leader { POST Operate Any => |call, _, content| mesos::teardown(call, content.body).await }
     "/roles", Leader { GET ViewAll => |call, _, _| Ok(mesos::roles(call)) }
-    "/metrics/snapshot", Leader { GET ViewAll => |call, _, _| Ok(mesos::metrics(call)) }
+    "/metrics/snapshot", Leader { GET ViewAll => |call, _, _| mesos::metrics(call) }
     "/files/{action}", Leader { GET Operate Any => |call, at, _| mesos::files(call, at.text(0)).await }
     "/state", Leader, Guests { GET View => |call, _, _| mesos::state(call) }
     "/master/{what}", Leader { GET View => |call, at, _| mesos::get(call, at.text(0)) }

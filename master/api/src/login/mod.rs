@@ -98,7 +98,7 @@ pub(crate) async fn authenticate(
     // Trusted clients had full access before users existed, and keep it whatever credentials they
     // send.
     let trusted = shared.open_api || access::check(peer, method, headers, false, false).is_ok();
-    match (shared.api.has_state, trusted) {
+    match (shared.api.is_master(), trusted) {
         (false, true) => Ok(Principal::Trusted),
         (false, false) => Ok(Principal::Unverified),
         (true, false) => match verify(shared, peer, &credentials).await {

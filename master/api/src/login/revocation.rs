@@ -78,7 +78,7 @@ pub(crate) fn watch(call: &RequestContext) {
 
 async fn is_granted(call: &RequestContext, login: &Login, credential: &CredentialHash) -> bool {
     let api = &call.shared.api;
-    if api.has_state {
+    if api.is_master() {
         let now = api.store.now();
         return api.store.read(|state| credential.holds(state, login, now));
     }

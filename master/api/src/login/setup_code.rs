@@ -43,7 +43,7 @@ pub(crate) async fn code(call: &RequestContext) -> Result<String, ApiError> {
             .collect::<String>()
     };
     let value = Secret::new(code.clone().into_bytes());
-    change::with_propose_timeout(api.vault.put(FIRST_USER_CODE, &value)).await??;
+    change::with_propose_timeout(api.master()?.vault.put(FIRST_USER_CODE, &value)).await??;
     Ok(code)
 }
 
@@ -53,8 +53,9 @@ pub(crate) async fn code(call: &RequestContext) -> Result<String, ApiError> {
 /// This master cannot decrypt the code.
 pub(crate) fn stored_code(shared: &Shared) -> Result<Option<String>, ApiError> {
     let api = &shared.api;
+    let vault = &api.master()?.vault;
     let code = api.store.read(|state| {
-        if state.users.is_empty() { api.vault.open(state, FIRST_USER_CODE) } else { Ok(None) }
+        if state.users.is_empty() { vault.open(state, FIRST_USER_CODE) } else { Ok(None) }
     })?;
     Ok(code.map(|code| String::from_utf8_lossy(code.expose()).into_owned()))
 }

@@ -39,6 +39,7 @@ pub(crate) fn stream(call: &RequestContext) -> Result<Reply, ApiError> {
     let hangup = call.hangup.clone();
     let events = call
         .api()
+        .master()?
         .events
         .attach(call.client_ip(), filter, hangup)
         .ok_or(ApiError::TooManyEventStreams { max: STREAMS_MAX })?;
@@ -104,6 +105,6 @@ fn callback_url(call: &RequestContext) -> String {
 /// Publishes an event and returns it as the response.
 fn publish_and_respond(call: &RequestContext, body: EventBody) -> Reply {
     let response = reply::json(StatusCode::OK, &EventJson::new(&body, call.api().store.now()));
-    call.api().events.publish(body);
+    call.api().publish(body);
     response
 }

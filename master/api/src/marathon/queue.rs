@@ -9,7 +9,8 @@ use bramble_core::model::{
     ADVERTISED_HOST_ATTRIBUTE, AppId, AppRecord, BYTES_PER_MIB, Offer, ROLE_ANY, State, Time,
 };
 use bramble_core::scheduler::Reason;
-use bramble_master::findings::{AppDiagnostics, QueueEntry};
+use bramble_master::leader::diagnostics::LoopDiagnostics;
+use bramble_master::leader::queue::QueueEntry;
 use bramble_protocol::rest::queue::{self as rest, QueuedApp};
 use bramble_protocol::timestamp;
 use http::StatusCode;
@@ -18,7 +19,7 @@ use serde_json::{Value, json};
 pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     let include_offers = call.query.all("embed").any(|value| value == "lastUnusedOffers");
     let now = call.api().store.now();
-    let diagnostics = call.api().queue.as_ref();
+    let diagnostics = &call.api().leader_state.diagnostics;
     let body = call.api().store.read(|state| {
         let records = state.apps.values();
         rest::queue(records.filter_map(|r| waiting(state, r, diagnostics, now, include_offers)))
@@ -29,7 +30,7 @@ pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
 fn waiting<'a>(
     state: &State,
     record: &'a AppRecord,
-    diagnostics: &dyn AppDiagnostics,
+    diagnostics: &LoopDiagnostics,
     now: Time,
     include_offers: bool,
 ) -> Option<QueuedApp<'a>> {

@@ -40,7 +40,7 @@ pub(crate) fn step_down(call: &RequestContext) -> Result<Reply, ApiError> {
             format!("{key} is not supported: the log is stored on the masters' local disks");
         return Err(ApiError::Argument(message));
     }
-    (call.api().step_down)();
+    (call.api().master()?.step_down)();
     Ok(reply::json(StatusCode::OK, &json!({ "message": "Leadership abdicated" })))
 }
 

@@ -59,9 +59,10 @@ pub(crate) fn roles(call: &RequestContext) -> Reply {
 }
 
 /// `GET /metrics/snapshot`.
-pub(crate) fn metrics(call: &RequestContext) -> Reply {
-    let (connections, connected) =
-        (call.api().frameworks.connections(), call.api().streams.connected().len());
+pub(crate) fn metrics(call: &RequestContext) -> Result<Reply, ApiError> {
+    let sessions = &call.api().master()?.frameworks;
+    let connections = sessions.connections();
+    let connected = call.api().streams.connected().len();
     let mut all = Map::new();
     let mut set = |name: &str, value: f64| all.insert(format!("master/{name}"), value.into());
     set("elected", u8::from(call.shared.is_leader()).into());
@@ -102,8 +103,7 @@ pub(crate) fn metrics(call: &RequestContext) -> Reply {
             set(name, count as f64);
         }
         for ended in ENDED {
-            let count = state.ended_tasks.get(&ended).unwrap_or(&0)
-                + call.api().frameworks.refused_tasks(ended);
+            let count = state.ended_tasks.get(&ended).unwrap_or(&0) + sessions.refused_tasks(ended);
             set(&ended.as_str().to_ascii_lowercase().replace("task_", "tasks_"), count as f64);
         }
         let holdings = Holdings::of(state);
@@ -118,5 +118,5 @@ pub(crate) fn metrics(call: &RequestContext) -> Reply {
             set(&format!("{name}_percent"), if total > 0.0 { used / total } else { 0.0 });
         }
     });
-    reply::json(StatusCode::OK, &all)
+    Ok(reply::json(StatusCode::OK, &all))
 }

@@ -30,10 +30,15 @@ use uuid::Uuid;
 const GUEST_BYTES_MAX: usize = 64 * 1024;
 const STREAM_ID: HeaderName = HeaderName::from_static("mesos-stream-id");
 
-fn calls(call: &RequestContext) -> Calls {
+fn calls(call: &RequestContext) -> Result<Calls, ApiError> {
     let api = call.api();
-    let (frameworks, store) = (api.frameworks.clone(), api.store.clone());
-    Calls { frameworks, store, propose: api.propose.clone(), offers: api.offers.clone() }
+    let master = api.master()?;
+    Ok(Calls {
+        frameworks: master.frameworks.clone(),
+        store: api.store.clone(),
+        propose: master.propose.clone(),
+        leader_state: api.leader_state.clone(),
+    })
 }
 
 fn refusal(status: StatusCode, message: impl ToString) -> Reply {
@@ -80,10 +85,9 @@ pub(super) fn denied(call: &RequestContext) -> ApiError {
 
 /// `POST /api/v1/scheduler`.
 pub(crate) async fn scheduler(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
-    let is_known = call
-        .headers
-        .get(STREAM_ID)
-        .is_some_and(|id| call.api().frameworks.has_stream(id.as_bytes()));
+    let frameworks = &call.api().master()?.frameworks;
+    let is_known =
+        call.headers.get(STREAM_ID).is_some_and(|id| frameworks.has_stream(id.as_bytes()));
     let body = match call.principal {
         Principal::Guest(_) if !is_known => Body::new(Limited::new(body, GUEST_BYTES_MAX)),
         _ => body,
@@ -100,7 +104,7 @@ pub(crate) async fn scheduler(call: &RequestContext, body: Body) -> Result<Reply
         let message = "All non-subscribe calls should include the 'Mesos-Stream-Id' header";
         return Ok(refusal(StatusCode::BAD_REQUEST, message));
     };
-    let result = with_propose_timeout(calls(call).scheduler(&id, stream_id, request)).await?;
+    let result = with_propose_timeout(calls(call)?.scheduler(&id, stream_id, request)).await?;
     respond(result.map(|()| reply::empty(StatusCode::ACCEPTED)))
 }
 
@@ -168,7 +172,7 @@ async fn subscribe(
         "address": { "hostname": host, "ip": host, "port": port },
     });
     let (stream, stream_id, calls) =
-        (Subscription::new(call, Api::Scheduler), Uuid::new_v4().to_string(), calls(call));
+        (Subscription::new(call, Api::Scheduler), Uuid::new_v4().to_string(), calls(call)?);
     let subscribing = calls.subscribe(
         (&id, info),
         &suppressed_roles,
@@ -195,7 +199,7 @@ pub(crate) async fn executor(call: &RequestContext, body: Body) -> Result<Reply,
     let stream = matches!(request.2, ExecutorCall::Subscribe { .. })
         .then(|| Subscription::new(call, Api::Executor));
     let outbox = stream.as_ref().map(|stream| stream.outbox.clone()).unwrap_or_default();
-    let result = with_propose_timeout(calls(call).executor(task, request, &outbox)).await?;
+    let result = with_propose_timeout(calls(call)?.executor(task, request, &outbox)).await?;
     respond(result.map(|()| {
         stream.map_or_else(|| reply::empty(StatusCode::ACCEPTED), Subscription::into_reply)
     }))

@@ -68,7 +68,7 @@ pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> 
     let endpoint = MasterEndpoint::of(name).ok_or(ApiError::NoRoute)?;
     let live = LiveAgents::of(call);
     let (masters, address) = (masters(call), call.shared.advertised_address());
-    let connections = call.api().frameworks.connections();
+    let connections = call.api().master()?.frameworks.connections();
     let select = |mut all: Vec<Value>, parameter: &str, field: &str| {
         all.retain(|item| call.query.get(parameter).is_none_or(|id| item[field] == id));
         all
@@ -207,7 +207,7 @@ fn leader(masters: &[Master]) -> &str {
 fn masters(call: &RequestContext) -> Vec<Master> {
     let local_id = &call.api().node_id;
     let views = call.api().store.read(|state| {
-        call.api().roster.as_ref().map(|membership| membership.views(state)).unwrap_or_default()
+        call.api().roster().map(|membership| membership.views(state)).unwrap_or_default()
     });
     let addresses: BTreeMap<&str, &String> =
         views.iter().filter_map(|view| Some((view.id.as_str(), view.addresses.first()?))).collect();

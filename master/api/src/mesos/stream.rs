@@ -67,6 +67,7 @@ impl Drop for Subscription {
         } else {
             call.forward_target.map_or(0, |_| FORWARDED_GRACE_MS)
         };
-        api.store.read(|state| api.frameworks.disconnect(state, &self.outbox, grace_ms));
+        let Ok(master) = api.master() else { return };
+        api.store.read(|state| master.frameworks.disconnect(state, &self.outbox, grace_ms));
     }
 }

@@ -8,7 +8,7 @@ use http::StatusCode;
 
 /// `GET certificates`.
 pub(crate) fn certificates(call: &RequestContext) -> Result<Reply, ApiError> {
-    let certificates = call.api().certificates.as_ref().map(|source| source());
-    let response = HostCertificates { certificates: certificates.unwrap_or_default() };
+    let certificates = (call.api().master()?.certificates)();
+    let response = HostCertificates { certificates };
     Ok(reply::json(StatusCode::OK, &response))
 }

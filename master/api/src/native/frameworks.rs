@@ -49,7 +49,8 @@ fn view(
 }
 
 pub(crate) fn views(call: &RequestContext) -> Vec<FrameworkView> {
-    let connections = call.api().frameworks.connections();
+    let Ok(master) = call.api().master() else { return Vec::new() };
+    let connections = master.frameworks.connections();
     call.api().store.read(|state| {
         state
             .active_frameworks()
@@ -141,7 +142,7 @@ pub(crate) async fn kill(call: &RequestContext) -> Result<Reply, ApiError> {
 
 /// `GET frameworks/{framework}`.
 pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    let connections = call.api().frameworks.connections();
+    let connections = call.api().master()?.frameworks.connections();
     call.api().store.read(|state| {
         let (id, framework) =
             state.frameworks.get_key_value(&find(state, name)?).ok_or(ApiError::NoRoute)?;

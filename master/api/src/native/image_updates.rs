@@ -28,7 +28,7 @@ pub(crate) async fn pull(call: &RequestContext, body: Body) -> Result<Reply, Api
             "images: list at most {IMAGES_MAX} in one request"
         )));
     }
-    let resolved = resolve_all(&call.api().leader(), request).await;
+    let resolved = resolve_all(&call.api().leader()?, request).await;
     Ok(reply::json(StatusCode::OK, &resolved.map_err(ApiError::Volume)?))
 }
 
@@ -71,7 +71,7 @@ pub(crate) async fn update(call: &RequestContext, id: &AppId) -> Result<Reply, A
     let (change, update) = match updated {
         Some(updated) => {
             let (change, update) =
-                prepare(&call.api().leader(), updated).await.map_err(ApiError::Volume)?;
+                prepare(&call.api().leader()?, updated).await.map_err(ApiError::Volume)?;
             (change, Some(update))
         }
         None => (AppChange::Restart(id.clone()), None),

@@ -126,8 +126,9 @@ async fn record_names(shared: &Shared, images: &[ImageView]) {
     for image in images {
         names.entry(image.reference.clone()).or_default().insert(image.digest.clone());
     }
+    let Ok(master) = api.master() else { return };
     if let Err(error) =
-        change::with_propose_timeout(api.propose.propose(Command::NameImages { images: names }))
+        change::with_propose_timeout(master.propose.propose(Command::NameImages { images: names }))
             .await
     {
         tracing::warn!(%error, "failed to record image names, unreachable agents may keep using an older image");

@@ -26,7 +26,7 @@ pub(crate) fn masters(call: &RequestContext) -> Result<Reply, ApiError> {
 /// # Errors
 /// This node is not a master.
 pub(crate) fn views(call: &RequestContext) -> Result<Vec<MasterView>, ApiError> {
-    let membership = call.api().roster.as_ref().ok_or(ApiError::NoLeader)?;
+    let membership = call.api().roster().ok_or(ApiError::NoLeader)?;
     let mut views = call.api().store.read(|state| membership.views(state));
     // A follower serves this request only if no leader responds, but Raft still reports the last
     // known leader.
@@ -35,7 +35,7 @@ pub(crate) fn views(call: &RequestContext) -> Result<Vec<MasterView>, ApiError> 
 }
 
 fn administration(call: &RequestContext) -> Result<&Arc<Administration>, ApiError> {
-    call.api().administration.as_ref().ok_or(ApiError::NoLeader)
+    Ok(&call.api().master()?.administration)
 }
 
 /// `DELETE nodes/{node}`.
@@ -65,7 +65,7 @@ pub(crate) fn own_removal(call: &RequestContext, target: &RouteMatch) -> Option<
     (is_removal && is_own() && api.dismissal().is_none()).then(|| RemovedNode {
         id: api.node_id.to_string(),
         name: call.shared.hostname.clone(),
-        master: api.has_state,
+        master: api.is_master(),
         tasks: api.store.read(|state| state.tasks_on(&api.node_id.agent()).count() as u64),
     })
 }
@@ -73,7 +73,7 @@ pub(crate) fn own_removal(call: &RequestContext, target: &RouteMatch) -> Option<
 /// Returns the nodes that have no session with this leader and no recent contact as masters.
 fn unreachable_nodes(call: &RequestContext, ids: &[String]) -> Vec<String> {
     let live = LiveAgents::of(call);
-    let membership = call.api().roster.as_ref();
+    let membership = call.api().roster();
     let masters =
         call.api().store.read(|state| membership.map(|membership| membership.views(state)));
     let responds = |id: &String| {

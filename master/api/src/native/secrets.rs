@@ -43,12 +43,13 @@ pub(crate) async fn put(call: &RequestContext, name: &str, body: Body) -> Result
         return Err(ApiError::SecretTooLarge { limit: SECRET_BYTES_MAX });
     }
     let value = if name == HTTPS_CA_SECRET { cross_signed(call, value)? } else { value };
+    let vault = &call.api().master()?.vault;
     let is_stored = |state: &State| {
-        let stored = call.api().vault.open(state, name).ok().flatten();
+        let stored = vault.open(state, name).ok().flatten();
         stored.is_some_and(|stored| stored.expose() == value.expose())
     };
     if !(call.query.flag("ifChanged", false) && call.api().store.read(is_stored)) {
-        change::with_propose_timeout(call.api().vault.put(name, &value)).await??;
+        change::with_propose_timeout(vault.put(name, &value)).await??;
         tracing::info!(name, "secret stored");
     }
     let view = call.api().store.read(|state| Some(view(state, name, state.secrets.get(name)?)));
@@ -63,7 +64,8 @@ pub(crate) async fn put(call: &RequestContext, name: &str, body: Body) -> Result
 fn cross_signed(call: &RequestContext, new_ca: Secret) -> Result<Secret, ApiError> {
     HttpsCa::open(&new_ca).map_err(|error| ApiError::Argument(error.to_string()))?;
     let api = call.api();
-    let current_ca = api.store.read(|state| api.vault.open(state, HTTPS_CA_SECRET))?;
+    let vault = &api.master()?.vault;
+    let current_ca = api.store.read(|state| vault.open(state, HTTPS_CA_SECRET))?;
     let current_ca = current_ca.and_then(|current_ca| HttpsCa::open(&current_ca).ok());
     let signed = current_ca.map(|current_ca| current_ca.cross_sign(&new_ca));
     Ok(match signed {
@@ -97,7 +99,8 @@ pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, A
 pub(crate) fn get_https_ca(call: &RequestContext) -> Result<Reply, ApiError> {
     // The certificate belongs to no group, so read it from the unfiltered state.
     let api = &call.shared.api;
-    let opened = api.store.read(|state| api.vault.open(state, HTTPS_CA_SECRET))?;
+    let vault = &api.master()?.vault;
+    let opened = api.store.read(|state| vault.open(state, HTTPS_CA_SECRET))?;
     let certificate =
         opened.and_then(|pem| certificate_of(std::str::from_utf8(pem.expose()).ok()?));
     let certificate = certificate.ok_or_else(|| ApiError::SecretUnknown(HTTPS_CA_SECRET.into()))?;

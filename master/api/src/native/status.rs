@@ -13,6 +13,7 @@ pub(crate) async fn status(call: &RequestContext) -> Result<Reply, ApiError> {
     let shared = &call.shared;
     let elected = shared.is_leader();
     let dismissal = call.api().dismissal();
+    let callers = &call.api().master()?.callers;
     let live = super::agents::LiveAgents::of(call);
     let response = call.api().store.read(|state| Status {
         cluster: state.cluster.as_ref().map(|cluster| cluster.id.clone()),
@@ -29,7 +30,7 @@ pub(crate) async fn status(call: &RequestContext) -> Result<Reply, ApiError> {
         tasks: active(state).count() as u64,
         deployments: state.deployments.len() as u64,
         verdict: dismissal.map(|rejection| rejection.message()),
-        clones: call.api().callers.cloned(|id| name_of(state, id)),
+        clones: callers.cloned(|id| name_of(state, id)),
         attention,
     });
     Ok(reply::json(StatusCode::OK, &response))

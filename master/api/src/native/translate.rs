@@ -80,7 +80,7 @@ pub(crate) async fn translate(call: &RequestContext, body: Body) -> Result<Reply
 
 /// Returns the apps that the client may see, and the other facts that a translation depends on.
 fn cluster(call: &RequestContext) -> (Vec<Arc<App>>, Cluster) {
-    let (tunnels, offers) = (tunnels::status(call), call.api().offers.current());
+    let (tunnels, offers) = (tunnels::status(call), call.api().leader_state.offers.current());
     let read = |state: &State| {
         let networks = state.overlay.networks.iter();
         let cluster = Cluster {
@@ -133,7 +133,7 @@ async fn complete_from_images(
         .map(str::to_string)
         .filter(|image| !always_pulled.contains(image))
         .collect();
-    let (leader, mut declared, mut warnings) = (call.api().leader(), BTreeMap::new(), Vec::new());
+    let (leader, mut declared, mut warnings) = (call.api().leader()?, BTreeMap::new(), Vec::new());
     for (images, policy) in [(others, PullPolicy::Missing), (always_pulled, PullPolicy::Always)] {
         let resolved = resolve_all(&leader, PullRequest { images, policy, dry_run: false })
             .await

@@ -115,7 +115,8 @@ pub(crate) async fn first_user_code(call: &RequestContext) -> Result<Reply, ApiE
 
 /// Creates the HTTPS CA if needed. The API serves HTTPS once the first user exists.
 async fn enable_https(call: &RequestContext) {
-    if let Err(error) = https_ca(&call.api().store, &call.api().vault).await {
+    let Ok(master) = call.api().master() else { return };
+    if let Err(error) = https_ca(&call.api().store, &master.vault).await {
         tracing::warn!(%error, "failed to create the HTTPS CA");
     }
 }

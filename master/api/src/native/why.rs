@@ -26,7 +26,7 @@ const PROGRESS_MAX: usize = 10;
 
 /// `GET /v1/bramble/why/{app}`.
 pub(crate) async fn why(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
-    let offers = call.api().offers.current();
+    let offers = call.api().leader_state.offers.current();
     let store = &call.api().store;
     let mut lacking = if store.read(|state| is_on_networks(state, id)) {
         without_addresses(call)
@@ -34,8 +34,13 @@ pub(crate) async fn why(call: &RequestContext, id: &AppId) -> Result<Reply, ApiE
         BTreeMap::new()
     };
     // Only the scheduler knows which frameworks are waiting.
-    for (agent_id, reasons) in
-        call.api().queue.refusals(id).map(|refusals| refusals.last).unwrap_or_default()
+    for (agent_id, reasons) in call
+        .api()
+        .leader_state
+        .diagnostics
+        .refusals(id)
+        .map(|refusals| refusals.last)
+        .unwrap_or_default()
     {
         let reason = reasons.into_iter().find(|reason| matches!(reason, Reason::FairShare { .. }));
         lacking.extend(reason.map(|reason| (agent_id, reason)));
@@ -51,10 +56,10 @@ pub(crate) async fn why(call: &RequestContext, id: &AppId) -> Result<Reply, ApiE
     let mut response = response.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
     response.alerts = alerts.into_iter().map(Into::into).collect();
     response.outage = response.alerts.first().filter(|_| !call.shared.is_leader()).cloned();
-    if let Some((task_id, message)) = call.api().queue.prefetch(id) {
+    if let Some((task_id, message)) = call.api().leader_state.diagnostics.prefetch(id) {
         response.progress.insert(0, (task_id.to_string(), message));
     }
-    response.unread_metric = call.api().queue.metric_error(id);
+    response.unread_metric = call.api().leader_state.diagnostics.metric_error(id);
     Ok(reply::json(StatusCode::OK, &response))
 }
 

@@ -180,8 +180,10 @@ async fn serve_as_leader(
     replayable: &mut ReplayableContent,
     term: u64,
 ) -> Attempt {
-    let (api, is_read) = (call.api(), dispatch::is_read(&call.method));
-    if is_read && api.gate.read_barrier().await.is_err() {
+    let api = call.api();
+    let Ok(master) = api.master() else { return Attempt::NotExecuted };
+    let is_read = dispatch::is_read(&call.method);
+    if is_read && master.gate.read_barrier().await.is_err() {
         return Attempt::NotExecuted;
     }
     let response = dispatch::serve_locally(target, call, replayable.content()).await;
@@ -191,7 +193,7 @@ async fn serve_as_leader(
         // be stale.
         Err(error) if !is_read && !matches!(error, ApiError::Propose(_)) => {
             let confirmed = !error.status().is_client_error()
-                || api.gate.read_barrier().await.is_ok()
+                || master.gate.read_barrier().await.is_ok()
                     && *api.masters.leader_route().borrow() == LeaderRoute::Local { term };
             if confirmed { Attempt::Completed(Err(error)) } else { Attempt::NotExecuted }
         }

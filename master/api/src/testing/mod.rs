@@ -7,6 +7,7 @@ mod members;
 
 pub(crate) use bramble_master::testing::{MemoryLog, state};
 
+use super::ControlPlane;
 use super::limits::RELAYED_WAITING_MAX;
 use super::{Api, ApiConfig, Listeners, LocalStateSource, bind, serve};
 use crate::artifact_store::Artifacts;
@@ -14,9 +15,7 @@ use crate::log_levels::{LogLevel, LogLevels, LogLevelsError, ROOT_LOGGER};
 use bramble_core::command::{Command, Entry, Requester};
 use bramble_core::model::{AppId, NodeId, State};
 use bramble_master::events::{self, Hub};
-use bramble_master::findings::{AppDiagnostics, QueueEntry};
 use bramble_master::masters::{LeaderRoute, Relayed};
-use bramble_master::offers::OfferBook;
 use bramble_master::propose::{Committed, Propose, ProposeError, ProposeFuture};
 use bramble_master::store::Store;
 use bramble_master::vault::Vault;
@@ -34,20 +33,6 @@ use std::time::Duration;
 use tokio::sync::mpsc::{self, Sender};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
-
-/// Canned scheduler reasons for declining offers.
-#[derive(Default)]
-pub(crate) struct Refusals(pub(crate) Mutex<BTreeMap<AppId, QueueEntry>>);
-
-impl AppDiagnostics for Refusals {
-    fn refusals(&self, app: &AppId) -> Option<QueueEntry> {
-        self.0.lock().get(app).cloned()
-    }
-
-    fn metric_error(&self, _app: &AppId) -> Option<String> {
-        None
-    }
-}
 
 /// A fake that records log level changes without applying them.
 pub(crate) struct RecordedLevels(pub(crate) Mutex<Vec<(String, LogLevel, Option<Duration>)>>);
@@ -102,8 +87,6 @@ pub(crate) struct Node {
     pub(crate) socket: PathBuf,
     pub(crate) store: Arc<Store>,
     pub(crate) memory: Arc<MemoryLog>,
-    pub(crate) refusals: Arc<Refusals>,
-    pub(crate) offers: Arc<OfferBook>,
     pub(crate) hub: Arc<Hub>,
     pub(crate) levels: Arc<RecordedLevels>,
     pub(crate) step_downs: Arc<AtomicU64>,
@@ -154,8 +137,6 @@ impl Node {
         let http = listeners.http();
         let store = Arc::new(Store::new(State::default()));
         let memory = Arc::new(MemoryLog::new(store.clone()));
-        let refusals = Arc::new(Refusals::default());
-        let offers = Arc::new(OfferBook::default());
         let hub = Arc::new(Hub::new(store.clock().clone()));
         let agents = Arc::new(setup.agents);
         let levels = Arc::new(RecordedLevels(Mutex::default()));
@@ -174,34 +155,34 @@ impl Node {
                 .and_then(|ca| ca.issue_for_api(&["node1".to_string()], 0));
             web_server_with(issued.unwrap().expose()).unwrap()
         });
-        let api = Api {
-            node_id: NodeId::new("0a".repeat(32)),
-            name: config.hostname.clone(),
-            alert_board: Arc::default(),
-            store: store.clone(),
+        let control_plane = ControlPlane {
             propose: memory.clone(),
-            streams: agents.clone(),
-            queue: refusals.clone(),
+            gate: masters.clone(),
             frameworks: Arc::default(),
-            offers: offers.clone(),
             events: hub.clone(),
             vault,
-            certificates: None,
-            tls: Arc::new(move || tls.clone()),
+            certificates: Arc::new(Vec::new),
             token: Arc::new(|| Some("BRAMBLE-1-aa-bb".into())),
-            masters: masters.clone(),
-            gate: masters.clone(),
-            has_state: !setup.relays,
-            local_state: setup.local_state,
             backup: Arc::new(|| Ok(b"everything".to_vec())),
             step_down: Arc::new(move || {
                 count.fetch_add(1, Ordering::Relaxed);
             }),
-            levels: levels.clone(),
-            administration: Some(members.administration),
-            roster: Some(members.roster),
+            administration: members.administration,
+            roster: members.roster,
             callers: Arc::default(),
+        };
+        let api = Api {
+            node_id: NodeId::new("0a".repeat(32)),
+            name: config.hostname.clone(),
+            store: store.clone(),
+            leader_state: Arc::default(),
+            streams: agents.clone(),
+            tls: Arc::new(move || tls.clone()),
+            masters: masters.clone(),
+            local_state: setup.local_state,
+            levels: levels.clone(),
             dismissal: dismissal.subscribe(),
+            control_plane: (!setup.relays).then(|| Arc::new(control_plane)),
         };
         let stop = CancellationToken::new();
         tokio::spawn(events::relay(hub.clone(), store.events(), stop.clone()));
@@ -218,8 +199,6 @@ impl Node {
             socket,
             store,
             memory,
-            refusals,
-            offers,
             hub,
             levels,
             step_downs,

@@ -69,7 +69,7 @@ pub(crate) fn redirect_to_https(
     }
     // A node without the cluster state cannot check for users, but it only has a certificate if
     // users exist.
-    if shared.api.has_state && !has_users(shared) {
+    if shared.api.is_master() && !has_users(shared) {
         return None;
     }
     (shared.api.tls)()?;

@@ -66,7 +66,7 @@ pub(super) async fn render(call: &RequestContext, key: &Key) -> Page {
         "volumes" => volumes.extend(native::volumes::recorded(visible, None).into_values()),
         _ => {}
     }
-    let (offers, is_leader) = (call.api().offers.current(), shared.is_leader());
+    let (offers, is_leader) = (call.api().leader_state.offers.current(), shared.is_leader());
     let render = |state: &State, unfiltered: &State| {
         let transitions = shared.web_ui.transitions.lock();
         let snapshot = ClusterSnapshot {

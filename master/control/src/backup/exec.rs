@@ -1,6 +1,6 @@
 //! Runs a command in a task, for backup commands and restic.
 
-use super::leader::{Leader, Outcome};
+use crate::leader::{Leader, Outcome};
 use crate::streams::AgentStream;
 use bramble_core::model::{AgentId, TaskId};
 use bramble_net::{read_frame, write_frame};

@@ -2,8 +2,8 @@
 //! directory to a destination.
 
 use super::exec::exec;
-use super::leader::{Directory, DirectorySource, Leader, Outcome};
-use crate::backup_activity::ActivityGuard;
+use crate::leader::backup_activity::ActivityGuard;
+use crate::leader::{Directory, DirectorySource, Leader, Outcome};
 use crate::streams::AgentStream;
 use bramble_core::backup::{BackupPlan, CopyMethod, DirectorySet, Hook, VolumeSet};
 use bramble_core::model::{AgentId, State};

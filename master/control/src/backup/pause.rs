@@ -1,7 +1,7 @@
 //! Stops the tasks that write to volumes or bound paths while the files are copied or changed.
 
-use super::{Leader, Outcome};
-use crate::backup_activity::PauseGuard;
+use crate::leader::backup_activity::PauseGuard;
+use crate::leader::{Leader, Outcome};
 use bramble_core::command::{Command, VolumeChange};
 use bramble_core::model::{AppId, OperationKind, State, VolumeId};
 use bramble_core::volumes::Paused;
@@ -23,7 +23,7 @@ pub struct Pause<'a> {
 impl Leader {
     /// Returns once no task uses the volume.
     pub async fn pause(&self, id: &VolumeId) -> Outcome<Pause<'_>> {
-        let guard = self.offers.pauses.hold(Paused::Volume(id.clone()));
+        let guard = self.leader_state.pauses.hold(Paused::Volume(id.clone()));
         let begin = VolumeChange::Begin { id: id.clone(), kind: OperationKind::Pause };
         let operation = self.commit(Command::ChangeVolume(begin)).await?.index;
         let stopped = self.store.wait_for(PAUSE_TIMEOUT, |state| {
@@ -50,7 +50,7 @@ impl Leader {
 
     /// Returns once the apps have no tasks. Only the running backup may call this.
     pub async fn pause_apps(&self, apps: &BTreeSet<AppId>) -> Outcome<Pause<'_>> {
-        let guard = self.offers.pauses.hold(Paused::Apps);
+        let guard = self.leader_state.pauses.hold(Paused::Apps);
         self.commit(Command::ChangeVolume(VolumeChange::PauseApps { apps: apps.clone() })).await?;
         let stopped = self.store.wait_for(PAUSE_TIMEOUT, |state| {
             let mut instances = apps.iter().flat_map(|id| state.instances_of(id));

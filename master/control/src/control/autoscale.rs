@@ -32,7 +32,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         if policies.is_empty() {
             let next_pass = started + (started.elapsed() * PAUSE_FACTOR).min(POLL_INTERVAL);
             (previous_samples, histories) = (Vec::new(), BTreeMap::new());
-            control.diagnostics.record_metric_errors(BTreeMap::new());
+            control.leader_state.diagnostics.record_metric_errors(BTreeMap::new());
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = changes.changed() => if changed.is_err() { return },
@@ -64,7 +64,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                 }
                 evaluate(control, app, policy, history, &load).await;
             }
-            for (app, why) in control.diagnostics.record_metric_errors(metric_errors) {
+            for (app, why) in control.leader_state.diagnostics.record_metric_errors(metric_errors) {
                 tracing::warn!(%app, %why, "failed to read autoscaling metric");
             }
             previous_samples = samples;
@@ -90,7 +90,7 @@ fn policies(state: &State) -> BTreeMap<AppId, Policy> {
 /// with jobs; older gateways neither count nor hold connections.
 fn all_can_wake(control: &Control) -> bool {
     control.store.read(|state| state.level >= level::JOBS)
-        && control.offers.current().iter().all(|offer| offer.supports_jobs)
+        && control.leader_state.offers.current().iter().all(|offer| offer.supports_jobs)
 }
 
 async fn evaluate(

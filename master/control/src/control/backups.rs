@@ -1,7 +1,8 @@
 //! Takes the scheduled backup when it is due or requested. A new leader repeats an interrupted one.
 
 use super::{Control, RETRY_MS, sleep_or_never};
-use crate::backup::{Leader, offsite};
+use crate::backup::offsite;
+use crate::leader::Leader;
 use bramble_core::command::{BackupChange, Command};
 use bramble_core::model::{Agent, BackupSchedule, Time};
 use std::time::Duration;
@@ -22,19 +23,14 @@ const RECONNECT_POLL: Duration = Duration::from_millis(250);
 const CATCH_UP_DELAY: Duration = Duration::from_secs(10 * 60);
 
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
-    let Control { store, propose, streams, offers, vault, .. } = control.clone();
-    stop.run_until_cancelled(Box::pin(take_backups(
-        control,
-        &Leader { store, propose, streams, offers, vault },
-    )))
-    .await;
+    stop.run_until_cancelled(Box::pin(take_backups(control, &control.leader()))).await;
 }
 
 async fn take_backups(control: &Control, leader: &Leader) {
     if let Err(error) = offsite::stop_runs(leader).await {
         tracing::warn!(error, "failed to stop the backup tasks of an earlier leader");
     }
-    let (mut changes, mut activity) = (control.store.watch(), control.offers.backup.watch());
+    let (mut changes, mut activity) = (control.store.watch(), control.leader_state.backup.watch());
     let began = Instant::now();
     let was_due = control
         .store
@@ -89,7 +85,7 @@ async fn take_backup(
     schedule: &BackupSchedule,
     started_at: Time,
 ) -> bool {
-    let Some(activity) = control.offers.backup.begin() else { return false };
+    let Some(activity) = control.leader_state.backup.begin() else { return false };
     let taking = offsite::take_backup(
         leader,
         (&control.vault, &control.backup),

@@ -1,8 +1,8 @@
 //! Updates the images of apps that have a schedule, one app at a time.
 
 use super::Control;
-use crate::backup::{Leader, Outcome};
 use crate::image_updates::{prepare, record, resolve_all};
+use crate::leader::{Leader, Outcome};
 use bramble_core::command::Command;
 use bramble_core::level;
 use bramble_core::model::{AppId, AppRecord, DeploymentId, ImageUpdates, State, Time};
@@ -16,8 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(20);
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
-    let Control { store, propose, streams, offers, vault, .. } = control.clone();
-    let leader = Leader { store, propose, streams, offers, vault };
+    let leader = control.leader();
     stop.run_until_cancelled(async {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;

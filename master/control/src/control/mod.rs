@@ -6,7 +6,6 @@ mod autopilot;
 mod autoscale;
 mod backups;
 mod deployer;
-mod findings;
 mod frameworks;
 mod image_updates;
 mod jobs;
@@ -19,12 +18,11 @@ mod prefetch;
 mod scheduler;
 mod volumes;
 
-pub use findings::LoopDiagnostics;
 pub use key_expiry::count_ttls;
 
 use crate::backup::BackupSource;
 use crate::frameworks::Frameworks;
-use crate::offers::OfferBook;
+use crate::leader::{Leader, LeaderState};
 use crate::peer_contacts::PeerContacts;
 use crate::propose::Propose;
 use crate::raft_members::Membership;
@@ -41,9 +39,8 @@ use tokio_util::sync::CancellationToken;
 pub struct Control {
     pub store: Arc<Store>,
     pub propose: Arc<dyn Propose>,
-    pub offers: Arc<OfferBook>,
+    pub leader_state: Arc<LeaderState>,
     pub frameworks: Arc<Frameworks>,
-    pub diagnostics: Arc<LoopDiagnostics>,
     /// Used to query agents for the resource usage of apps, and to make them pull images.
     pub streams: Arc<dyn OpenStream>,
     pub vault: Arc<Vault>,
@@ -59,6 +56,13 @@ pub struct Control {
     /// How long all masters must run a new version before the cluster enables its features. Until
     /// then the update can be rolled back.
     pub update_grace: Duration,
+}
+
+impl Control {
+    fn leader(&self) -> Leader {
+        let Self { store, propose, streams, leader_state, vault, .. } = self.clone();
+        Leader { store, propose, streams, leader_state, vault }
+    }
 }
 
 /// Milliseconds before a loop retries a failed proposal, so that a full disk does not make it spin.

@@ -1,6 +1,6 @@
 //! The scheduler's copy of the offers, in which only the changed offers are replaced.
 
-use crate::offers::OfferBook;
+use crate::leader::offers::OfferBook;
 use bramble_core::model::{AgentId, Offer, Resources, State};
 use bramble_core::scheduler;
 use std::collections::BTreeMap;

@@ -108,7 +108,7 @@ impl Prefetches {
         if earlier.values().any(|prefetch| prefetch.outcome.get().is_none()) {
             self.finished.notify_one();
         }
-        control.diagnostics.record_prefetches(progress);
+        control.leader_state.diagnostics.record_prefetches(progress);
         pending
     }
 
@@ -118,7 +118,8 @@ impl Prefetches {
     }
 
     fn start(&self, control: &Control, state: &State, record: &AppRecord, now: Time) -> Prefetch {
-        let agents = deploy::prefetch_agents(state, control.offers.current(), record, now);
+        let agents =
+            deploy::prefetch_agents(state, control.leader_state.offers.current(), record, now);
         let pulls = deploy::image_pulls(state, &record.app);
         let images: Vec<&str> = pulls.iter().map(|pull| pull.reference.as_str()).collect();
         let progress = format!("keeps running until {} is pulled", images.join(", "));

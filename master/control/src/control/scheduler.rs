@@ -4,7 +4,7 @@
 use super::offer_cache::OfferCache;
 use super::{Control, RETRY_MS, sleep_or_never};
 use crate::debounce::Debounce;
-use crate::offers::Pending;
+use crate::leader::offers::Pending;
 use crate::store::Subscription;
 use bramble_core::command::{Command, InstancePlacement};
 use bramble_core::event::Event;
@@ -38,7 +38,7 @@ struct Scheduler {
 
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut changes = control.store.watch();
-    let mut offers = control.offers.watch();
+    let mut offers = control.leader_state.offers.watch();
     let mut frameworks = control.frameworks.watch();
     let mut scheduler = Scheduler {
         subscription: control.store.subscribe(),
@@ -91,7 +91,7 @@ fn schedule(
         let mut offers = if demands.is_empty() && !control.frameworks.has_schedulers() {
             Cow::default()
         } else {
-            Cow::from(offers.current(&control.offers, state))
+            Cow::from(offers.current(&control.leader_state.offers, state))
         };
         if demands
             .iter()
@@ -108,7 +108,7 @@ fn schedule(
             .iter()
             .map(|demand| (demand.instance_id.clone(), demand.app.resources))
             .collect();
-        control.diagnostics.record_placement(&placement, &offers, now);
+        control.leader_state.diagnostics.record_placement(&placement, &offers, now);
         let next_round = allocation
             .run(|| control.frameworks.allocate(state, &offers, (&demands, &placement), now))
             .unwrap_or_else(|delay| Some(now.plus_ms(delay.as_millis() as u64)));
@@ -143,7 +143,7 @@ async fn assign(
                 let resources = requirements.get(&placed.instance_id).copied().unwrap_or_default();
                 let (ports, devices) = (placed.ports, placed.devices);
                 let pending = Pending { index: committed.index, resources, ports, devices };
-                control.offers.record_placement(&placed.agent_id, pending);
+                control.leader_state.offers.record_placement(&placed.agent_id, pending);
             }
             rejected.then_some(Duration::from_millis(REJECTED_RETRY_MS))
         }

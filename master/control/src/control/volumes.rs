@@ -2,7 +2,7 @@
 
 use super::deployer::UnreachableSince;
 use super::{Control, RETRY_MS, sleep_or_never};
-use crate::volume_reports::VolumeReportBook;
+use crate::leader::volume_reports::VolumeReportBook;
 use bramble_core::autopilot::RaftRole;
 use bramble_core::command::Command;
 use bramble_core::model::{AgentId, NodeId, Scope, State, VolumeId, VolumeReports, VolumeRevision};
@@ -80,9 +80,9 @@ impl Backlog {
 }
 
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
-    let book = &control.offers.volumes;
+    let book = &control.leader_state.volumes;
     let (mut changes, mut reports) = (control.store.watch(), book.watch());
-    let mut held = control.offers.pauses.watch();
+    let mut held = control.leader_state.pauses.watch();
     let mut unreachable = UnreachableSince::default();
     let mut failing = FailingSince::default();
     let mut backlog = Backlog::default();

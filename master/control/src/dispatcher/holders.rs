@@ -13,7 +13,11 @@ pub(super) fn of(
     reference: &str,
     digest: Option<&str>,
 ) -> Vec<NodeObservation> {
-    addresses(dispatcher, requester, &dispatcher.holders.of(reference, digest, requester))
+    addresses(
+        dispatcher,
+        requester,
+        &dispatcher.leader_state.images.of(reference, digest, requester),
+    )
 }
 
 /// Returns those of `agents` that are connected, with addresses that `requester` can use.

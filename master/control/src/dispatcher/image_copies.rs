@@ -2,7 +2,6 @@
 //! pulled from a registry.
 
 use super::Dispatcher;
-use crate::alert_board::AlertBoard;
 use crate::streams::{OpenStream, StreamError};
 use bramble_core::alerts::{Alert, AlertKind, AlertSubject};
 use bramble_core::model::{AgentId, State};
@@ -20,13 +19,15 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 impl Dispatcher {
     /// Copies images one at a time until `stop` is cancelled.
-    pub async fn copy_images(self: Arc<Self>, board: Arc<AlertBoard>, stop: CancellationToken) {
+    pub async fn copy_images(self: Arc<Self>, stop: CancellationToken) {
         let mut failures = BTreeMap::new();
         let passes = async {
             loop {
                 sleep(PASS_INTERVAL).await;
                 failures.retain(|_, (at, _): &mut (Instant, String)| at.elapsed() < RETRY_INTERVAL);
-                board.set(AlertKind::ImageSingleCopy, self.copy_pass(&mut failures).await);
+                self.leader_state
+                    .alerts
+                    .set(AlertKind::ImageSingleCopy, self.copy_pass(&mut failures).await);
             }
         };
         stop.run_until_cancelled(passes).await;
@@ -40,7 +41,9 @@ impl Dispatcher {
         let agents = self.connected();
         let mut unreplicated = Vec::new();
         for (reference, digests) in self.store.read(|state| loaded_images(state, agents.len())) {
-            let [holder] = &self.holders.of_digests(&reference, &digests)[..] else { continue };
+            let [holder] = &self.leader_state.images.of_digests(&reference, &digests)[..] else {
+                continue;
+            };
             let mut error = None;
             for agent in agents.iter().filter(|agent| *agent != holder) {
                 let attempt = (reference.clone(), agent.clone());

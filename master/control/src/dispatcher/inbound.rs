@@ -107,7 +107,9 @@ async fn handle_frame(
 ) -> Result<Option<Outbound>, DispatchError> {
     match message {
         ToMaster::Hello { .. } => return Err(DispatchError::NoHello),
-        ToMaster::Offer(offer) if offer.agent_id == *agent_id => dispatcher.offers.put(offer),
+        ToMaster::Offer(offer) if offer.agent_id == *agent_id => {
+            dispatcher.leader_state.offers.put(offer)
+        }
         ToMaster::Offer(offer) => {
             tracing::warn!(%agent_id, other = %offer.agent_id, "ignoring offer on behalf of another agent");
         }
@@ -130,11 +132,12 @@ async fn handle_frame(
             // If the queue is full, the pending request has the same effect.
             let _ = lease_requests.try_send(requested_ms);
         }
-        ToMaster::Volumes(update) => dispatcher.offers.volumes.apply(agent_id, update),
-        ToMaster::Images(images) => dispatcher.holders.put(agent_id, images),
+        ToMaster::Volumes(update) => dispatcher.leader_state.volumes.apply(agent_id, update),
+        ToMaster::Images(images) => dispatcher.leader_state.images.put(agent_id, images),
         ToMaster::FindHolders { request_id, reference, digest, claim } => {
-            let puller =
-                claim.and_then(|claim| dispatcher.pull_claims.update(agent_id, &reference, claim));
+            let puller = claim.and_then(|claim| {
+                dispatcher.leader_state.pull_claims.update(agent_id, &reference, claim)
+            });
             let puller = puller.and_then(|id| {
                 dispatcher.store.read(|state| Some(state.agents.get(&id)?.name.clone()))
             });

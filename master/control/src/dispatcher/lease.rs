@@ -19,7 +19,7 @@ pub(super) async fn grant(
 ) {
     while let Some(requested_ms) = requests.recv().await {
         // This precedes the check of the state, so that a failover either sees the request or refuses it.
-        dispatcher.offers.volumes.record_lease_request(agent_id);
+        dispatcher.leader_state.volumes.record_lease_request(agent_id);
         // The tasks of an unreachable agent are being replaced, so its return must be recorded
         // first.
         let is_allowed = || dispatcher.store.read(|state| state.grants_lease(agent_id));
@@ -39,7 +39,7 @@ pub(super) async fn grant(
 mod tests {
     use super::*;
     use crate::consensus::Leadership;
-    use crate::offers::OfferBook;
+    use crate::leader::LeaderState;
     use crate::proof::{ReadError, ReadFuture, ReadGate};
     use crate::propose::{Propose, ProposeFuture};
     use crate::store::Store;
@@ -80,12 +80,13 @@ mod tests {
             let store = Arc::new(Store::new(state));
             let key = NodeKey::generate().expect("a key");
             let vault = Arc::new(Vault::new(&key, store.clone(), Arc::new(PendingProposer)));
-            let (offers, proof) = (Arc::new(OfferBook::default()), Arc::new(FixedProof(is_leader)));
+            let (leader_state, proof) =
+                (Arc::new(LeaderState::default()), Arc::new(FixedProof(is_leader)));
             let leadership = watch::Sender::new(Leadership::default()).subscribe();
             let dispatcher = Dispatcher::new(
                 store,
                 Arc::new(PendingProposer),
-                offers,
+                leader_state,
                 vault,
                 proof,
                 leadership,

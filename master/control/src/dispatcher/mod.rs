@@ -27,12 +27,10 @@ mod volumes;
 
 use crate::callers::Callers;
 use crate::consensus::Leadership;
-use crate::holders::ImageLocations;
+use crate::leader::LeaderState;
 use crate::membership::authority::Authority;
-use crate::offers::OfferBook;
 use crate::proof::ReadGate;
 use crate::propose::{Propose, ProposeError};
-use crate::pull_claims::PullClaims;
 use crate::store::Store;
 use crate::streams::{AgentStream, OpenStream, StreamError, StreamFuture};
 use crate::vault::Vault;
@@ -98,9 +96,7 @@ pub enum DispatchError {
 pub struct Dispatcher {
     store: Arc<Store>,
     propose: Arc<dyn Propose>,
-    offers: Arc<OfferBook>,
-    holders: ImageLocations,
-    pull_claims: PullClaims,
+    leader_state: Arc<LeaderState>,
     vault: Arc<Vault>,
     gate: Arc<dyn ReadGate>,
     services: ServiceFeed,
@@ -150,7 +146,7 @@ impl Dispatcher {
     pub fn new(
         store: Arc<Store>,
         propose: Arc<dyn Propose>,
-        offers: Arc<OfferBook>,
+        leader_state: Arc<LeaderState>,
         vault: Arc<Vault>,
         gate: Arc<dyn ReadGate>,
         leadership: watch::Receiver<Leadership>,
@@ -160,9 +156,7 @@ impl Dispatcher {
         Self {
             store,
             propose,
-            offers,
-            holders: ImageLocations::default(),
-            pull_claims: PullClaims::default(),
+            leader_state,
             vault,
             gate,
             services: ServiceFeed::default(),
@@ -423,9 +417,7 @@ impl Dispatcher {
             }
             sessions.remove(agent_id);
         }
-        self.offers.close(agent_id);
-        self.holders.close(agent_id);
-        self.pull_claims.close(agent_id);
+        self.leader_state.end_session(agent_id);
         // `liveness` decides whether the agent is unreachable, because it may reconnect shortly.
         self.changed.send_modify(|n| *n += 1);
     }

@@ -87,7 +87,7 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     let level = dispatcher.store.read(|state| state.level);
     tracing::info!(%agent_id, name = %agent.name, "agent connected");
     let floor = registration::register(dispatcher, &agent).await?;
-    dispatcher.offers.open(agent_id, floor);
+    dispatcher.leader_state.begin_session(agent_id, floor);
     frame::write_chunked(&mut send, &ToAgent::Welcome).await?;
     let issuer = issuer(dispatcher, link);
     let proxy = (gateway == GatewayKind::Proxy).then(|| dispatcher.gateways.add());

@@ -3,7 +3,7 @@
 use super::delivery::LEADER_CHANGE_GRACE_MS;
 use super::launch::Launcher;
 use super::{Frameworks, Outbox, Scheduler, Sessions};
-use crate::offers::OfferBook;
+use crate::leader::LeaderState;
 use crate::propose::{Propose, ProposeError};
 use crate::store::Store;
 use bramble_core::command::{Command, FrameworkChange, FrameworkRejection, Rejection, TaskLaunch};
@@ -40,7 +40,7 @@ pub struct Calls {
     pub frameworks: Arc<Frameworks>,
     pub store: Arc<Store>,
     pub propose: Arc<dyn Propose>,
-    pub offers: Arc<OfferBook>,
+    pub leader_state: Arc<LeaderState>,
 }
 
 impl Calls {
@@ -257,7 +257,7 @@ impl Calls {
                 return Ok(());
             }
         };
-        let agent = self.offers.of(&pool.offer.agent_id);
+        let agent = self.leader_state.offers.of(&pool.offer.agent_id);
         let reserve = |task_id: &str| {
             let mut guard = self.frameworks.lock();
             let scheduler = guard.as_mut().and_then(|sessions| sessions.schedulers.get_mut(id));

@@ -211,7 +211,7 @@ impl Invariant for Agreement {
         let is_undisturbed = storage.ledger().disturbed_until <= world.now;
         let Some(leader) = world.leader().filter(|_| is_undisturbed) else { return Ok(()) };
         let current: Vec<String> = leader.store.read(|state| {
-            leader.offers.volumes.read(|reports| {
+            leader.leader_state.volumes.read(|reports| {
                 let facts = VolumeFacts { state, reports, voters: MASTERS, now: state.now };
                 let known = state.volumes.iter().map(|(id, volume)| Known {
                     world,

@@ -205,7 +205,7 @@ async fn start(
     let id = DeploymentId::new(Uuid::new_v4().to_string());
     let committed =
         change::commit(call, command(&id, group, changes, force)).await.inspect_err(|error| {
-            api.events.publish(EventBody::GroupChangeFailed {
+            api.publish(EventBody::GroupChangeFailed {
                 group_id: group.to_string(),
                 version: timestamp::format(api.store.now()),
                 reason: error.to_string(),

@@ -8,7 +8,8 @@ use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::backup::plan_backup;
 use bramble_core::model::BackupOptions;
-use bramble_master::backup::{Destination, Directory, FullBackup, Leader, Outcome};
+use bramble_master::backup::{Destination, FullBackup};
+use bramble_master::leader::{Directory, Leader, Outcome};
 use bramble_master::streams::AgentStream;
 use bramble_protocol::backup::{BackupContents, BackupFrame, BackupItem};
 use bramble_protocol::message::StreamRequest;
@@ -52,7 +53,7 @@ pub(crate) async fn send_data(call: &RequestContext, body: Body) -> Result<Reply
     })?;
     respond_with_frames(call, |frames| async move {
         let (activity, started_at) =
-            (leader.offers.backup.begin().ok_or(BUSY)?, leader.store.date());
+            (leader.leader_state.backup.begin().ok_or(BUSY)?, leader.store.date());
         let destination = &mut ClientDestination { leader: &leader, frames };
         let omitted =
             FullBackup { leader: &leader, activity: &activity, destination }.run(&plan).await?;

@@ -19,7 +19,7 @@ use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::level;
 use bramble_core::model::{BackupOptions, State};
-use bramble_master::backup::{Leader, Outcome};
+use bramble_master::leader::{Leader, Outcome};
 use bramble_protocol::backup::{BackupContents, BackupFrame};
 use bramble_protocol::codec;
 use http::StatusCode;
@@ -70,7 +70,7 @@ fn respond_with_frames<F: Future<Output = Outcome<BackupContents>> + Send + 'sta
 
 fn leader(call: &RequestContext) -> Result<Leader, ApiError> {
     call.require_level(level::FULL_BACKUP, "full backups")?;
-    Ok(call.api().leader())
+    call.api().leader()
 }
 
 /// Checks the options that a user has just entered, and replaces the IDs of volumes with their names.

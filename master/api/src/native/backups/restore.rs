@@ -12,7 +12,8 @@ use bramble_core::backup::{RestorePlan, RestoreRequest, plan_restore};
 use bramble_core::command::{BackupChange, Command, RestoredRecord};
 use bramble_core::model::{HostDirectory, NodeRole, RestoreRecord, State};
 use bramble_io::backup::BACKUP_BYTES_MAX;
-use bramble_master::backup::{Leader, SavedCluster, loaded_images};
+use bramble_master::backup::{SavedCluster, loaded_images};
+use bramble_master::leader::Leader;
 use bramble_protocol::backup::{BackupContents, ItemKind, backup_id};
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::native::RestoreView;
@@ -163,7 +164,7 @@ async fn commit(
     change::commit(call, command(Vec::new(), false)).await?;
     for (name, value) in secrets.iter().filter(|(name, _)| *name != FIRST_USER_CODE) {
         if !leader.store.read(|state| state.secrets.contains_key(name)) {
-            change::with_propose_timeout(call.api().vault.put(name, value)).await??;
+            change::with_propose_timeout(call.api().master()?.vault.put(name, value)).await??;
         }
     }
     for batch in batches(records) {

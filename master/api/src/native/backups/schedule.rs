@@ -35,7 +35,7 @@ const REPOSITORY: &str = "RESTIC_REPOSITORY";
 type SecretChanges = BTreeMap<String, String>;
 
 fn schedule_view(call: &RequestContext) -> Option<BackupScheduleView> {
-    let progress = call.api().offers.backup.current().map(|running| running.progress);
+    let progress = call.api().leader_state.backup.current().map(|running| running.progress);
     call.api().store.read(|state| {
         let backups = state.backups.as_ref()?;
         let BackupSettings { repository, schedule, options, keep, paused } =
@@ -130,7 +130,7 @@ async fn store_secrets(call: &RequestContext, secrets: SecretChanges) -> Result<
     for (name, value) in secrets {
         if !value.is_empty() {
             change::with_propose_timeout(
-                call.api().vault.put(&name, &Secret::new(value.into_bytes())),
+                call.api().master()?.vault.put(&name, &Secret::new(value.into_bytes())),
             )
             .await??;
         } else if call.api().store.read(|state| state.secrets.contains_key(&name)) {
@@ -186,9 +186,10 @@ fn check_secrets(
     settings: &BackupSettings,
     changes: &SecretChanges,
 ) -> Result<(), ApiError> {
+    let vault = &call.api().master()?.vault;
     let value = |secret: BackupSecret<'_>| match changes.get(&secret.name()) {
         Some(new) => Ok((!new.is_empty()).then(|| Secret::new(new.clone().into_bytes()))),
-        None => call.api().vault.open(state, &secret.name()),
+        None => vault.open(state, &secret.name()),
     };
     let password = value(BackupSecret::Variable(PASSWORD))?.ok_or_else(|| {
         invalid("environment", format!("must set {PASSWORD}, the password of the repository"))

@@ -49,7 +49,8 @@ pub(crate) async fn encrypted_backup(
 }
 
 async fn create(call: &RequestContext, passphrase: Option<Secret>) -> Result<Vec<u8>, ApiError> {
-    let source = call.api().backup.clone();
+    let no_master = |_| ApiError::Backup(BackupError::NoMaster.to_string());
+    let source = call.api().master().map_err(no_master)?.backup.clone();
     // Encoding a large state takes a while.
     let export = move || {
         let plaintext = source()?;

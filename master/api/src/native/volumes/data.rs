@@ -112,7 +112,7 @@ impl<'a> Target<'a> {
     /// Returns the owner. If it sends no reports, the error names the copy that can be exported instead.
     fn working_owner(&self) -> Result<AgentId, ApiError> {
         let (owner, api) = (self.owner()?, self.call.api());
-        let alternative = api.offers.volumes.read(|reports| {
+        let alternative = api.leader_state.volumes.read(|reports| {
             let is_silent = report_of(reports, owner, &self.id).is_none();
             copies(reports, &self.id, Some(owner)).first().filter(|_| is_silent)?.snapshot
         });
@@ -131,7 +131,7 @@ impl<'a> Target<'a> {
         name: &str,
     ) -> Result<(Self, Option<SnapshotId>), ApiError> {
         let id = VolumeId::new(name);
-        let found = call.api().offers.volumes.read(|reports| {
+        let found = call.api().leader_state.volumes.read(|reports| {
             copies(reports, &id, None).first().map(|copy| (copy.agent_id.clone(), copy.snapshot))
         });
         let (node, snapshot) = found.ok_or_else(|| ApiError::VolumeUnknown(name.into()))?;
@@ -144,7 +144,7 @@ impl<'a> Target<'a> {
     }
 
     fn holder(&self, snapshot: SnapshotId) -> Result<AgentId, ApiError> {
-        let (book, volume) = (&self.call.api().offers.volumes, (&self.id, &self.volume));
+        let (book, volume) = (&self.call.api().leader_state.volumes, (&self.id, &self.volume));
         let holder = book.read(|reports| snapshot_holder(reports, volume, snapshot).cloned());
         holder.ok_or_else(|| {
             let name = &self.volume.name;
@@ -261,7 +261,7 @@ pub(crate) async fn update_files(
     name: &str,
     body: Body,
 ) -> Result<Reply, ApiError> {
-    let (target, leader) = (Target::find(call, name)?, call.api().leader());
+    let (target, leader) = (Target::find(call, name)?, call.api().leader()?);
     target.volume.check_idle().map_err(rejected)?;
     let _permit = stream_permit(&call.shared)?;
     let mut stream = target.open_files(VolumeRequest::UpdateFiles).await?;

@@ -63,7 +63,7 @@ pub(crate) async fn fail_over(
         (parse(call, body).await?, find_to_change(call, name)?);
     let change = call.api().store.read(|state| {
         let node = action.node.as_deref().map(|node| agents::find(state, node)).transpose()?;
-        let (book, node) = (&call.api().offers.volumes, node.map(|node| &node.id));
+        let (book, node) = (&call.api().leader_state.volumes, node.map(|node| &node.id));
         book.read(|reports| manual_failover(state, reports, (&id, &volume), node, action.force))
             .map_err(ApiError::Volume)
     })?;
@@ -76,7 +76,7 @@ pub(crate) async fn fail_over(
 /// # Errors
 /// Without `force`, the node can still move a volume that would otherwise lose its latest writes.
 pub(crate) async fn take_from(call: &RequestContext, node: &str) -> Result<(), ApiError> {
-    let (store, book) = (&call.api().store, &call.api().offers.volumes);
+    let (store, book) = (&call.api().store, &call.api().leader_state.volumes);
     let Ok(owner) = store.read(|state| agents::find(state, node).map(|agent| agent.id.clone()))
     else {
         return Ok(());

@@ -100,7 +100,7 @@ pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, A
             None => {
                 let id = VolumeId::new(from);
                 let found =
-                    call.api().offers.volumes.read(|reports| {
+                    call.api().leader_state.volumes.read(|reports| {
                         copies(reports, &id, None).first().map(|copy| copy.found())
                     });
                 let found = found.ok_or_else(|| ApiError::VolumeUnknown(from.into()))?;
@@ -173,7 +173,7 @@ pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, A
             record.owner_report(reports, &id).is_some_and(|report| report.data.is_none())
         };
         record.node.as_ref().is_some_and(|owner| !state.is_reachable(owner))
-            || (record.provisioned && call.api().offers.volumes.read(is_missing))
+            || (record.provisioned && call.api().leader_state.volumes.read(is_missing))
     };
     let force = call.query.flag("force", false) && call.api().store.read(is_lost);
     if volume.named || (force && volume.name.is_some()) {

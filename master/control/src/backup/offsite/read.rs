@@ -2,7 +2,7 @@
 
 use super::session::Session;
 use super::{COMPLETE, ID_TAG};
-use crate::backup::leader::{Directory, Leader, Outcome};
+use crate::leader::{Directory, Leader, Outcome};
 use bramble_core::model::{Repository, Snapshot};
 use bramble_protocol::backup::{BackupItem, StoredBackup};
 use serde::Deserialize;

@@ -2,7 +2,7 @@
 
 use super::BackupSecret;
 use crate::backup::exec::{Input, Output, exec};
-use crate::backup::leader::{Directory, Leader, Outcome};
+use crate::leader::{Directory, Leader, Outcome};
 use bramble_core::command::Command;
 use bramble_core::event::Event;
 use bramble_core::model::{

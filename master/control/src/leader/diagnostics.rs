@@ -1,6 +1,6 @@
 //! Diagnostics that the control loops collect for the API.
 
-use crate::findings::{AppDiagnostics, QueueEntry};
+use crate::leader::queue::QueueEntry;
 use bramble_core::model::{AppId, Offer, TaskId, Time};
 use bramble_core::scheduler::Placement;
 use parking_lot::Mutex;
@@ -14,27 +14,33 @@ pub struct LoopDiagnostics {
     prefetches: Mutex<BTreeMap<AppId, (TaskId, String)>>,
 }
 
-impl AppDiagnostics for LoopDiagnostics {
-    fn refusals(&self, app_id: &AppId) -> Option<QueueEntry> {
+impl LoopDiagnostics {
+    #[cfg(feature = "testing")]
+    pub fn pending_apps(&self) -> parking_lot::MutexGuard<'_, BTreeMap<AppId, QueueEntry>> {
+        self.pending_apps.lock()
+    }
+
+    /// Returns why an app's instances could not be placed, or `None` if no placement failed recently.
+    pub fn refusals(&self, app_id: &AppId) -> Option<QueueEntry> {
         self.pending_apps.lock().get(app_id).cloned()
     }
 
-    fn metric_error(&self, app_id: &AppId) -> Option<String> {
+    /// Returns the error from reading an autoscaled app's custom metric.
+    pub fn metric_error(&self, app_id: &AppId) -> Option<String> {
         self.metric_errors.lock().get(app_id).cloned()
     }
 
-    fn prefetch(&self, app_id: &AppId) -> Option<(TaskId, String)> {
+    /// Returns an old task that keeps running while an update pulls its images, and a message.
+    pub fn prefetch(&self, app_id: &AppId) -> Option<(TaskId, String)> {
         self.prefetches.lock().get(app_id).cloned()
     }
-}
 
-impl LoopDiagnostics {
-    pub(super) fn record_prefetches(&self, progress: BTreeMap<AppId, (TaskId, String)>) {
+    pub(crate) fn record_prefetches(&self, progress: BTreeMap<AppId, (TaskId, String)>) {
         *self.prefetches.lock() = progress;
     }
 
     /// Records the declined offers of this pass, and drops apps that are no longer pending.
-    pub(super) fn record_placement(&self, placement: &Placement, offers: &[Offer], now: Time) {
+    pub(crate) fn record_placement(&self, placement: &Placement, offers: &[Offer], now: Time) {
         let mut entries = self.pending_apps.lock();
         let mut updated: BTreeMap<AppId, QueueEntry> = BTreeMap::new();
         for unplaced in &placement.refused {
@@ -48,7 +54,7 @@ impl LoopDiagnostics {
     }
 
     /// Stores the metric errors of this pass, and returns those that are new.
-    pub(super) fn record_metric_errors(
+    pub(crate) fn record_metric_errors(
         &self,
         errors: BTreeMap<AppId, String>,
     ) -> Vec<(AppId, String)> {

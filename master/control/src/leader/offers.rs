@@ -4,8 +4,6 @@
 //! placed later are subtracted here until the agent's next offer includes them, so that the same
 //! resources are not used twice. `core::state_machine` checks again when it applies the assignment.
 
-use crate::backup_activity::{BackupActivity, Pauses};
-use crate::volume_reports::VolumeReportBook;
 use bramble_core::model::{AgentId, HeldDevice, Offer, Resources, without_ports};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,10 +35,6 @@ pub struct OfferBook {
     changed: watch::Sender<u64>,
     /// The agents whose offer has changed since the scheduler last asked.
     unread: Mutex<BTreeSet<AgentId>>,
-    /// The agents' volume reports, which also last for one session.
-    pub volumes: VolumeReportBook,
-    pub backup: BackupActivity,
-    pub(crate) pauses: Pauses,
     #[cfg(feature = "simulation")]
     trusting: bool,
 }
@@ -49,11 +43,8 @@ impl Default for OfferBook {
     fn default() -> Self {
         Self {
             agents: Mutex::default(),
-            backup: BackupActivity::default(),
-            pauses: Pauses::default(),
             changed: watch::Sender::new(0),
             unread: Mutex::default(),
-            volumes: VolumeReportBook::default(),
             #[cfg(feature = "simulation")]
             trusting: false,
         }
@@ -96,13 +87,11 @@ impl OfferBook {
     pub fn open(&self, agent_id: &AgentId, floor: u64) {
         let entry = AgentOffer { floor, ..AgentOffer::default() };
         self.change(agent_id, |agents| agents.insert(agent_id.clone(), entry));
-        self.volumes.clear(agent_id);
     }
 
     /// Drops an agent's offer when its session ends.
     pub fn close(&self, agent_id: &AgentId) {
         self.change(agent_id, |agents| agents.remove(agent_id));
-        self.volumes.clear(agent_id);
         self.changed.send_modify(|n| *n += 1);
     }
 

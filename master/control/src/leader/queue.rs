@@ -1,23 +1,8 @@
-//! Diagnostics about apps that the leader's control loops provide to the API. Never replicated.
+//! Why pending apps have declined offers.
 
-use bramble_core::model::{AgentId, AppId, Offer, TaskId, Time};
+use bramble_core::model::{AgentId, Offer, Time};
 use bramble_core::scheduler::{Reason, Unplaced};
 use std::collections::BTreeMap;
-
-/// Implemented by the control loops. The API uses it as `Arc<dyn AppDiagnostics>`.
-pub trait AppDiagnostics: Send + Sync + 'static {
-    /// Returns why an app's instances could not be placed, or `None` if no placement failed
-    /// recently.
-    fn refusals(&self, app_id: &AppId) -> Option<QueueEntry>;
-
-    /// Returns the error from reading an autoscaled app's custom metric.
-    fn metric_error(&self, app_id: &AppId) -> Option<String>;
-
-    /// Returns an old task that keeps running while an update pulls its images, and a message.
-    fn prefetch(&self, _app_id: &AppId) -> Option<(TaskId, String)> {
-        None
-    }
-}
 
 /// The offers that an app has declined since it became pending.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

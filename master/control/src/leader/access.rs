@@ -1,6 +1,6 @@
 //! The leader's access to the state and the agents, for work that spans several of them.
 
-use crate::offers::OfferBook;
+use crate::leader::LeaderState;
 use crate::propose::{Committed, Propose};
 use crate::store::Store;
 use crate::streams::{AgentStream, OpenStream, StreamError};
@@ -23,7 +23,7 @@ pub struct Leader {
     pub store: Arc<Store>,
     pub propose: Arc<dyn Propose>,
     pub streams: Arc<dyn OpenStream>,
-    pub offers: Arc<OfferBook>,
+    pub leader_state: Arc<LeaderState>,
     pub vault: Arc<Vault>,
 }
 
