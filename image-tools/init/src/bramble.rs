@@ -5,6 +5,7 @@ use super::service::ServiceSpec;
 use super::settings::Settings;
 use super::tree::{BRAMBLE_CONFIG, write_file};
 use super::{fat, liveness, process};
+use crate::disk_error::{DiskError, failed_to};
 use bramble_image_format::NodeConfig;
 use bramble_image_format::config::{Role, Token};
 use bramble_image_format::layout::{BOOTSTRAP_FILE, BRAMBLE, DATA_DIR, PRELOAD_DIR, RESET_FILES};
@@ -95,10 +96,10 @@ fn validation_error(text: &str) -> Option<String> {
 ///
 /// # Errors
 /// The node was not reset.
-pub fn reset_if_requested() -> Result<(), String> {
+pub fn reset_if_requested() -> Result<(), DiskError> {
     for name in RESET_FILES.into_iter().filter(|name| fat::path(name).exists()) {
         // If the file stayed, every boot would reset the node.
-        fat::remove(name).map_err(|error| format!("failed to remove {name}: {error}"))?;
+        fat::remove(name).map_err(failed_to("remove", name))?;
         process::run(r#""$1" reset-identity --yes --data-dir "$2""#, &[&BRAMBLE, &DATA_DIR])
             .check()?;
         log("the node has left its cluster");

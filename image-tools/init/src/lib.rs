@@ -12,6 +12,7 @@ mod control;
 mod data;
 mod devices;
 mod disk;
+mod disk_error;
 mod entropy;
 mod events;
 mod fat;

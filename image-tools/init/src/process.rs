@@ -43,16 +43,26 @@ pub struct Finished {
     pub output: String,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum ProgramError {
+    #[error("this image was built without {0}")]
+    Missing(&'static str),
+    #[error("the program was interrupted")]
+    Interrupted,
+    #[error("{output}")]
+    Failed { output: String },
+}
+
 impl Finished {
     /// # Errors
     /// The script has failed. The error is the end of its output.
-    pub fn check(self) -> Result<(), String> {
+    pub fn check(self) -> Result<(), ProgramError> {
         let mut lines: Vec<&str> = self.output.lines().rev().take(3).collect();
         lines.reverse();
         match self.code {
             Some(0) => Ok(()),
-            _ if lines.is_empty() => Err("the program was interrupted".into()),
-            _ => Err(lines.join("; ")),
+            _ if lines.is_empty() => Err(ProgramError::Interrupted),
+            _ => Err(ProgramError::Failed { output: lines.join("; ") }),
         }
     }
 }

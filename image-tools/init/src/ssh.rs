@@ -3,6 +3,7 @@
 use super::identity::state_dir;
 use super::service::ServiceSpec;
 use super::tree::write_file;
+use crate::process::ProgramError;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -13,12 +14,12 @@ const HOST_KEYS: &str = "/etc/dropbear";
 /// Returns the SSH service, or the reason it cannot run. Only key authentication is allowed. Host
 /// keys are created at the first login and stored on the data partition. Users may forward ports to
 /// this node to reach an API that is closed to remote clients.
-pub fn server(keys: &[String]) -> Result<Option<ServiceSpec>, String> {
+pub fn server(keys: &[String]) -> Result<Option<ServiceSpec>, ProgramError> {
     if keys.is_empty() {
         return Ok(None);
     }
     if !Path::new(PROGRAM).exists() {
-        return Err("SSH keys are configured, but this image was built without dropbear".into());
+        return Err(ProgramError::Missing("dropbear"));
     }
     let key_dir = state_dir().join("dropbear");
     let _ = fs::create_dir_all(&key_dir);

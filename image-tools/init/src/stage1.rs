@@ -5,6 +5,7 @@ use super::console::{self, log};
 use super::disk::{self, Disk};
 use super::modules::Modules;
 use super::sys;
+use crate::disk_error::{DiskError, failed_to};
 use bramble_image_format::Slot;
 use bramble_image_format::boot::{argument, read_autoboot, read_boot_mark, running_slot};
 use bramble_image_format::layout::{
@@ -16,7 +17,6 @@ use nix::unistd::{chdir, chroot, execv};
 use std::convert::Infallible;
 use std::ffi::CString;
 use std::fs::{self, File};
-use std::io;
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -36,16 +36,15 @@ const DISK_LOG_INTERVAL: Duration = Duration::from_secs(5);
 pub fn run() -> String {
     match boot() {
         Ok(never) => match never {},
-        Err(error) => error,
+        Err(error) => error.to_string(),
     }
 }
 
-fn boot() -> Result<Infallible, String> {
-    let failed = |context: &str, error: &dyn std::fmt::Display| format!("{context}: {error}");
+fn boot() -> Result<Infallible, DiskError> {
     for (kind, mount_point) in [("devtmpfs", "/dev"), ("proc", "/proc"), ("sysfs", "/sys")] {
         let _ = fs::create_dir(mount_point);
         let mounted = mount(Some(kind), mount_point, Some(kind), MsFlags::empty(), None::<&str>);
-        mounted.map_err(|error| failed(mount_point, &error))?;
+        mounted.map_err(failed_to("mount", mount_point))?;
     }
     console::open();
     let mut modules = Modules::open();
@@ -56,13 +55,13 @@ fn boot() -> Result<Infallible, String> {
     let _ = fs::create_dir_all("/run");
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     mount(Some("tmpfs"), "/run", Some("tmpfs"), flags, Some("mode=755,size=25%"))
-        .map_err(|error| failed("/run", &error))?;
+        .map_err(failed_to("mount", "/run"))?;
     mount_root(&disk, slot)?;
-    switch_root(&disk, slot).map_err(|error| failed("failed to switch root", &error))
+    switch_root(&disk, slot).map_err(failed_to("switch to", NEW_ROOT))
 }
 
 /// Loads drivers until the disk that was booted appears, and mounts its configuration partition.
-fn wait_for_disk(modules: &mut Modules) -> Result<Disk, String> {
+fn wait_for_disk(modules: &mut Modules) -> Result<Disk, DiskError> {
     let start = Instant::now();
     let (mut last_log, mut seen_events) = (start, None);
     let mut others: Vec<Disk> = Vec::new();
@@ -89,10 +88,7 @@ fn wait_for_disk(modules: &mut Modules) -> Result<Disk, String> {
             return Ok(disk.clone());
         }
         if start.elapsed() > DISK_TIMEOUT {
-            return Err(format!(
-                "no disk with bramble partitions found; disks: {}",
-                disk::disks().join(" ")
-            ));
+            return Err(DiskError::NoBootDisk { disks: disk::disks() });
         }
         if last_log.elapsed() > DISK_LOG_INTERVAL {
             last_log = Instant::now();
@@ -124,20 +120,19 @@ fn firmware_number(name: &str) -> Option<u32> {
     Some(u32::from_be_bytes(bytes.try_into().ok()?))
 }
 
-fn mount_root(disk: &Disk, slot: Slot) -> Result<(), String> {
+fn mount_root(disk: &Disk, slot: Slot) -> Result<(), DiskError> {
     let device = disk.partition(slot.partition());
-    fs::create_dir_all(SLOT_DIR).map_err(|error| format!("{SLOT_DIR}: {error}"))?;
+    fs::create_dir_all(SLOT_DIR).map_err(failed_to("create", SLOT_DIR))?;
     let flags = MsFlags::MS_RDONLY | MsFlags::MS_NOATIME;
     mount(Some(&device), SLOT_DIR, Some("vfat"), flags, Some("umask=077"))
-        .map_err(|error| format!("failed to mount slot {slot} ({}): {error}", device.display()))?;
+        .map_err(failed_to("mount slot", format!("{slot} ({})", device.display())))?;
     let path = Path::new(SLOT_DIR).join(ROOT_FILE);
-    let with_path = |error: io::Error| format!("{}: {error}", path.display());
-    let file = File::open(&path).map_err(with_path)?;
+    let file = File::open(&path).map_err(failed_to("open", path.display()))?;
     // Hold the loop device open until the mount references it.
-    let (device, _held) = sys::attach_loop(&file).map_err(with_path)?;
+    let (device, _held) = sys::attach_loop(&file).map_err(failed_to("attach", path.display()))?;
     let _ = fs::create_dir(NEW_ROOT);
     mount(Some(device.as_str()), NEW_ROOT, Some("squashfs"), MsFlags::MS_RDONLY, None::<&str>)
-        .map_err(|error| format!("failed to mount the root of slot {slot}: {error}"))
+        .map_err(failed_to("mount the root of slot", slot))
 }
 
 /// Mounts the configuration partition read-only, so that a power failure can only corrupt it during

@@ -15,6 +15,7 @@ use super::control::PendingRequest;
 use super::disk::{self, Disk};
 use super::process::spawn_thread;
 use super::sys::ShutdownMode;
+use crate::disk_error::{DiskError, failed_to};
 use bramble_image_format::NodeConfig;
 use bramble_image_format::control::Reply;
 use bramble_image_format::layout::DISKS_DIR;
@@ -23,11 +24,11 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use record::{Location, Record};
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 /// How long a node that can run without a disk waits for it at boot.
 const APPEAR_TIMEOUT: Duration = Duration::from_secs(20);
@@ -55,7 +56,11 @@ impl Storage {
     ///
     /// # Errors
     /// It is unknown where the data is.
-    pub fn start(system: Disk, config: &NodeConfig, is_on_trial: bool) -> Result<Storage, String> {
+    pub fn start(
+        system: Disk,
+        config: &NodeConfig,
+        is_on_trial: bool,
+    ) -> Result<Storage, DiskError> {
         let mut worker = Worker {
             system,
             is_on_trial,
@@ -72,7 +77,7 @@ impl Storage {
             worker.update_data();
         }
         let (status, (messages, receiver)) = (worker.status.clone(), channel());
-        spawn_thread(move || worker.run(&receiver)).map_err(|error| error.to_string())?;
+        spawn_thread(move || worker.run(&receiver))?;
         Ok(Storage { status, messages })
     }
 
@@ -115,7 +120,10 @@ impl Worker {
             };
             match message {
                 Ok(Some(PendingRequest { request, reply })) => {
-                    let _ = reply.send(self.handle(request).unwrap_or_else(Reply::Refused));
+                    let _ = reply.send(
+                        self.handle(request)
+                            .unwrap_or_else(|error| Reply::Refused(error.to_string())),
+                    );
                 }
                 Ok(None) | Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -146,7 +154,8 @@ impl Worker {
             let prepared = self.prepare_data();
             return self.report(|status| {
                 status.is_ready = prepared.is_ok();
-                status.activity = prepared.err().unwrap_or_default();
+                status.activity =
+                    prepared.err().map(|reason| reason.to_string()).unwrap_or_default();
             });
         }
         let device = self.devices.get(&self.record.data.directory());
@@ -178,7 +187,7 @@ impl Worker {
     }
 
     /// The directory exists only while the disk is mounted, so that apps cannot start without it.
-    fn mount_further_disk(&mut self, name: &str, spec: &str) -> Result<(), String> {
+    fn mount_further_disk(&mut self, name: &str, spec: &str) -> Result<(), DiskError> {
         let directory = Path::new(DISKS_DIR).join(name);
         match self.devices.get(&directory) {
             Some(device) if device.exists() => return Ok(()),
@@ -188,18 +197,19 @@ impl Worker {
         let found = probe::find(&self.system, spec)?;
         let location = Location::Disk(found.uuid.clone());
         if location == self.record.data || self.record.move_to == Some(location) {
-            return Err(format!("{spec} is the data disk"));
+            return Err(DiskError::IsDataDisk(spec.into()));
         }
-        let options = found
-            .mount_options()
-            .ok_or_else(|| format!("{spec} is {}; use ext4, btrfs, exFAT or FAT", found.kind))?;
+        let options = found.mount_options().ok_or_else(|| DiskError::Unsupported {
+            spec: spec.into(),
+            kind: found.kind.clone(),
+        })?;
         let _ = fs::create_dir(&directory);
         let flags = MsFlags::MS_NOATIME | MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
         if let Err(error) =
             mount(Some(&found.device), &directory, Some(&*found.kind), flags, Some(options))
         {
             let _ = fs::remove_dir(&directory);
-            return Err(format!("{}: {}", found.device.display(), error.desc()));
+            return Err(failed_to("mount", found.device.display())(io::Error::from(error)));
         }
         log(&format!("mounted {} at {}", found.device.display(), directory.display()));
         self.devices.insert(directory, found.device);

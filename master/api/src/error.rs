@@ -81,6 +81,8 @@ pub(crate) enum ApiError {
     /// A volume's state does not allow the request, or its node could not serve it.
     #[error("{0}")]
     Volume(String),
+    #[error("{0}")]
+    Retryable(String),
     /// A node's state does not allow a request about its OS.
     #[error("{0}")]
     Node(String),
@@ -306,6 +308,7 @@ impl ApiError {
             E::LeaderLost | E::ForwardingLoop => StatusCode::BAD_GATEWAY,
             E::NotLeader
             | E::NoMaster(_)
+            | E::Retryable(_)
             | E::TooManyRequests
             | E::TooManyStreams
             | E::TooManyEventStreams { .. }
@@ -322,9 +325,12 @@ impl ApiError {
                 StatusCode::SERVICE_UNAVAILABLE
             }
             E::AgentUnreachable { .. }
-            | E::Stream(StreamError::AgentNotConnected(_) | StreamError::Failed(_)) => {
-                StatusCode::SERVICE_UNAVAILABLE
-            }
+            | E::Stream(
+                StreamError::AgentNotConnected(_)
+                | StreamError::Failed(_)
+                | StreamError::NoResponse { .. }
+                | StreamError::ConnectionLost,
+            ) => StatusCode::SERVICE_UNAVAILABLE,
             E::Stream(StreamError::NotFound(_)) => StatusCode::NOT_FOUND,
         }
     }

@@ -19,6 +19,7 @@ mod edit_locks;
 mod endpoint;
 mod endpoints;
 mod error;
+mod failures;
 mod jobs;
 mod limits;
 mod local_access;

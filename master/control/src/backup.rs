@@ -6,6 +6,7 @@
 //! explicitly opts out. A full backup adds images and volumes.
 
 mod automatic;
+mod error;
 mod exec;
 mod full;
 pub mod offsite;
@@ -14,6 +15,7 @@ mod restore;
 mod saved;
 
 pub use automatic::AutomaticBackups;
+pub use error::FullBackupError;
 pub use full::{Destination, FullBackup, loaded_images};
 pub use restore::{Restored, restore};
 pub use saved::SavedCluster;

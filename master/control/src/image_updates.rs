@@ -1,19 +1,20 @@
 //! Resolves image tags at their registries, and prepares an app's update to a new digest.
 
-use crate::leader::{Leader, Outcome};
+use crate::leader::{Leader, LeaderError};
 use bramble_core::command::{AppChange, Command};
 use bramble_core::deploy::{ImagePull, image_pulls};
 use bramble_core::level;
 use bramble_core::model::{
-    AgentId, App, AppId, ImageUpdate, ImageUpdates, SnapshotId, State, VolumeFormat, VolumeId,
-    pinned_reference, qualified_name,
+    AgentId, App, AppId, ImageUpdate, ImageUpdates, Snapshot, SnapshotId, State, VolumeFormat,
+    VolumeId, pinned_reference, qualified_name,
 };
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::native::{PullPolicy, PullRequest, ResolvedImage};
-use bramble_protocol::volume::{VolumeOutcome, VolumeRequest};
+use bramble_protocol::volume::VolumeRequest;
 use futures_util::StreamExt;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use thiserror::Error;
 
 const CONCURRENT_IMAGES_MAX: usize = 8;
 /// Nodes may differ in their registry credentials and in the images that were loaded onto them.
@@ -21,11 +22,35 @@ const AGENTS_PER_IMAGE_MAX: usize = 3;
 /// How long all agents together may take for one image.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(20);
 
+#[derive(Debug, Error)]
+pub enum UpdateError {
+    #[error(transparent)]
+    Leader(#[from] LeaderError),
+    #[error("cannot take a snapshot of {volume}, so {app} was not updated: {cause}")]
+    Snapshot { app: AppId, volume: String, cause: LeaderError },
+    /// A node could not resolve a tag.
+    #[error("{0}")]
+    Lookup(String),
+    #[error("the app was changed during the update")]
+    AppChanged,
+}
+
+impl UpdateError {
+    /// Whether the same update can succeed later, without a change by the user.
+    pub fn is_retryable(&self) -> bool {
+        match self {
+            Self::Leader(cause) | Self::Snapshot { cause, .. } => cause.is_retryable(),
+            Self::AppChanged => true,
+            Self::Lookup(_) => false,
+        }
+    }
+}
+
 /// Resolves images, and records their digests unless it is a dry run.
 pub async fn resolve_all(
     leader: &Leader,
     PullRequest { images, policy, dry_run }: PullRequest,
-) -> Outcome<Vec<ResolvedImage>> {
+) -> Result<Vec<ResolvedImage>, UpdateError> {
     let lookups: Vec<_> = images.into_iter().map(|image| resolve(leader, image, policy)).collect();
     let resolved: Vec<ResolvedImage> =
         futures_util::stream::iter(lookups).buffered(CONCURRENT_IMAGES_MAX).collect().await;
@@ -76,9 +101,9 @@ async fn resolve(leader: &Leader, image: String, policy: PullPolicy) -> Resolved
                     .await?
                     .read_response()
                     .await
-                    .map_err(|error| error.to_string())
+                    .map_err(LeaderError::from)
             };
-            found = response.await.unwrap_or_else(failed);
+            found = response.await.unwrap_or_else(|error| failed(error.to_string()));
             if found.error.is_none() {
                 break;
             }
@@ -122,7 +147,10 @@ fn likely_holders(state: &State, image: &str, mut agents: Vec<AgentId>) -> Vec<A
 
 /// Snapshots the replicated volumes of an app, records the update, and returns the change that starts it.
 /// `updated` is from [`State::updated_app`].
-pub async fn prepare(leader: &Leader, updated: App) -> Outcome<(AppChange, ImageUpdate)> {
+pub async fn prepare(
+    leader: &Leader,
+    updated: App,
+) -> Result<(AppChange, ImageUpdate), UpdateError> {
     let (volumes, earlier) = leader.store.read(|state| {
         let earlier = state.apps.get(&updated.id).and_then(|record| {
             // The snapshots of an update that has not worked yet have the only data that is known to be good.
@@ -140,8 +168,10 @@ pub async fn prepare(leader: &Leader, updated: App) -> Outcome<(AppChange, Image
             continue;
         }
         let taken = request(leader, (&id, &owner), VolumeRequest::TakeSnapshot).await;
-        let taken = taken.map_err(|error| {
-            format!("cannot take a snapshot of {name}, so {} was not updated: {error}", updated.id)
+        let taken = taken.map_err(|cause| UpdateError::Snapshot {
+            app: updated.id.clone(),
+            volume: name.clone(),
+            cause,
         })?;
         if let Some(old) = expired.remove(&name) {
             let _removed_by_the_user =
@@ -159,8 +189,9 @@ pub async fn prepare(leader: &Leader, updated: App) -> Outcome<(AppChange, Image
     Ok((AppChange::Update(updated), update))
 }
 
-pub async fn record(leader: &Leader, id: &AppId, updates: ImageUpdates) -> Outcome<()> {
-    leader.commit(Command::RecordUpdates { app_id: id.clone(), updates }).await.map(drop)
+pub async fn record(leader: &Leader, id: &AppId, updates: ImageUpdates) -> Result<(), UpdateError> {
+    leader.commit(Command::RecordUpdates { app_id: id.clone(), updates }).await?;
+    Ok(())
 }
 
 /// Returns the name, ID and owner of each volume with snapshots that the app writes.
@@ -182,6 +213,7 @@ async fn request(
     leader: &Leader,
     (id, owner): (&VolumeId, &AgentId),
     request: VolumeRequest,
-) -> VolumeOutcome {
-    leader.open(owner, StreamRequest::Volume { id: id.clone(), request }).await?.outcome().await
+) -> Result<Option<Snapshot>, LeaderError> {
+    let mut stream = leader.open(owner, StreamRequest::Volume { id: id.clone(), request }).await?;
+    Ok(stream.outcome().await?)
 }

@@ -1,6 +1,6 @@
 //! Lets the API open log, exec and image streams to agents without depending on the dispatcher.
 
-use bramble_core::model::{AgentId, NodeId};
+use bramble_core::model::{AgentId, NodeId, Snapshot};
 use bramble_net::{Alpn, Links, read_data, read_frame, write_frame};
 use bramble_protocol::message::{StreamReply, StreamRequest};
 use bramble_protocol::peer::PeerRequest;
@@ -24,6 +24,10 @@ pub enum StreamError {
     NotFound(String),
     #[error("{0}")]
     Failed(String),
+    #[error("agent {agent} did not respond: {reason}")]
+    NoResponse { agent: AgentId, reason: String },
+    #[error("the connection to the node was lost")]
+    ConnectionLost,
 }
 
 impl AgentStream {
@@ -53,13 +57,13 @@ impl AgentStream {
     }
 
     /// Reads the result that ends a request about a volume.
-    pub async fn outcome(&mut self) -> VolumeOutcome {
-        let outcome = read_frame(&mut self.receive).await.ok().flatten();
-        outcome.unwrap_or_else(|| Err("the connection to the node was lost".into()))
+    pub async fn outcome(&mut self) -> Result<Option<Snapshot>, StreamError> {
+        let outcome: Option<VolumeOutcome> = read_frame(&mut self.receive).await.ok().flatten();
+        outcome.ok_or(StreamError::ConnectionLost)?.map_err(StreamError::Failed)
     }
 
     /// Returns the next chunk of an archive, or `None` after a complete one.
-    pub async fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, String> {
+    pub async fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, StreamError> {
         let mut chunk = Vec::new();
         match read_data(&mut self.receive, &mut chunk).await {
             Ok(true) => Ok(Some(chunk)),
@@ -83,7 +87,7 @@ impl AgentStream {
 
 impl StreamError {
     pub(crate) fn no_response(agent: &AgentId, reason: &dyn std::fmt::Display) -> StreamError {
-        StreamError::Failed(format!("agent {agent} did not respond: {reason}"))
+        StreamError::NoResponse { agent: agent.clone(), reason: reason.to_string() }
     }
 }
 

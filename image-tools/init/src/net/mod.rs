@@ -135,7 +135,9 @@ impl Network {
                     services.add(ServiceSpec { logged: true, ..wifi });
                     self.wifi_started_at.insert(interface_name.into(), Instant::now());
                 }
-                Err(reason) => return self.warnings.push(reason),
+                Err(reason) => {
+                    return self.warnings.push(format!("Wi-Fi is unavailable: {reason}"));
+                }
             }
         }
         if let Err(error) = netlink::up(interface_name) {

@@ -1,6 +1,7 @@
 //! Wi-Fi: runs wpa_supplicant, which connects to the network in the node's settings.
 
 use super::super::tree::write_file;
+use crate::process::ProgramError;
 use bramble_image_format::config::Wifi;
 use std::path::Path;
 
@@ -8,9 +9,9 @@ const SUPPLICANT: &str = "/sbin/wpa_supplicant";
 const CONFIG: &str = "/run/wpa_supplicant.conf";
 
 /// Returns the wpa_supplicant command for an interface, or the reason that Wi-Fi is unavailable.
-pub fn supplicant(interface: &str, wifi: &Wifi) -> Result<Vec<String>, String> {
+pub fn supplicant(interface: &str, wifi: &Wifi) -> Result<Vec<String>, ProgramError> {
     if !Path::new(SUPPLICANT).exists() {
-        return Err("Wi-Fi is unavailable: this image was built without wpa_supplicant".into());
+        return Err(ProgramError::Missing("wpa_supplicant"));
     }
     write_file(CONFIG, config(wifi), 0o600);
     let args = [SUPPLICANT, "-i", interface, "-c", CONFIG, "-D", "nl80211,wext"];

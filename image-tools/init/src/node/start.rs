@@ -76,6 +76,7 @@ impl Node {
                 &settings.config,
                 slots.trial_seconds_left().is_some(),
             )
+            .map_err(|error| error.to_string())
         });
         let storage = storage.map_err(|problem| warnings.push(problem)).ok();
         journal::collect_panic();
@@ -88,7 +89,7 @@ impl Node {
                     services.add(spec);
                 }
             }
-            Err(reason) => warnings.push(reason),
+            Err(reason) => warnings.push(format!("SSH keys are configured, but {reason}")),
         }
         let (wake, wake_writer) = io::pipe()?;
         let requests = control::listen(wake_writer)?;

@@ -5,6 +5,7 @@ use super::{Worker, files, probe};
 use crate::bramble::IDENTITY;
 use crate::console::log;
 use crate::data;
+use crate::disk_error::{DiskError, NotReady, failed_to};
 use crate::identity::write_durably;
 use bramble_image_format::layout::{DATA_DIR, HOST_DIR, PERSISTENT_DIRS};
 use nix::mount::{MsFlags, mount};
@@ -23,14 +24,12 @@ const OUTDATED_FILE: &str = "outdated";
 impl Worker {
     /// # Errors
     /// The node must wait. The error says for what.
-    pub(super) fn prepare_data(&mut self) -> Result<(), String> {
+    pub(super) fn prepare_data(&mut self) -> Result<(), NotReady> {
         self.finish_install()?;
-        let current = self.mount_location(&self.record.data.clone()).map_err(|problem| {
-            format!("waiting for its data disk ({problem}). Connect it, and the node continues")
-        })?;
+        let current = self.mount_location(&self.record.data.clone()).map_err(NotReady::DataDisk)?;
         if let Err(problem) = self.follow_setting(&current) {
             if !files::has_node(&current) || self.may_yet_appear() {
-                return Err(format!("waiting for the data disk in bramble.toml ({problem})"));
+                return Err(NotReady::ConfiguredDisk(problem));
             }
             self.notes.push(format!("disks.data is ignored: {problem}"));
         }
@@ -41,22 +40,22 @@ impl Worker {
         if self.record.has_originals && self.record.data != Location::System {
             let cleared = files::clear(&system)
                 .and_then(|()| self.record.change(|record| record.has_originals = false));
-            self.notes.extend(cleared.err());
+            self.notes.extend(cleared.err().map(|error| error.to_string()));
         }
         if self.record.data != Location::System && !system.join(IDENTITY).exists() {
             let noted = write_durably(&system.join(IDENTITY), MOVED_NOTE.as_bytes());
             noted.unwrap_or_else(|error| log(&format!("failed to mark the system disk: {error}")));
         }
-        self.publish(&self.record.data.directory())
+        Ok(self.publish(&self.record.data.directory())?)
     }
 
-    fn mount_location(&mut self, location: &Location) -> Result<PathBuf, String> {
+    fn mount_location(&mut self, location: &Location) -> Result<PathBuf, DiskError> {
         let directory = location.directory();
         if let Location::Disk(uuid) = location
             && !self.devices.contains_key(&directory)
         {
             let device = probe::find(&self.system, &format!("UUID={uuid}"))?.device;
-            data::mount_ext4(&device, &directory).map_err(|error| error.to_string())?;
+            data::mount_ext4(&device, &directory).map_err(failed_to("mount", device.display()))?;
             self.devices.insert(directory.clone(), device);
         }
         Ok(directory)
@@ -64,7 +63,7 @@ impl Worker {
 
     /// Plans the move to an empty disk that the settings name. If the disk has a node's data and this
     /// node is new, as after its card was replaced, the node continues with that data.
-    fn follow_setting(&mut self, current: &Path) -> Result<(), String> {
+    fn follow_setting(&mut self, current: &Path) -> Result<(), DiskError> {
         let Some(spec) = self.data_setting.clone() else { return Ok(()) };
         let found = probe::find(&self.system, &spec)?;
         let wanted = Location::Disk(found.uuid);
@@ -73,10 +72,10 @@ impl Worker {
         }
         // After a rollback, the other slot's release might not find the data.
         if self.is_on_trial {
-            return Err("it applies at the first boot after this update is confirmed".into());
+            return Err(DiskError::UnconfirmedUpdate);
         }
         if found.kind != "ext4" {
-            return Err(format!("{spec} is {}, not ext4", found.kind));
+            return Err(DiskError::NotExt4 { spec, kind: found.kind });
         }
         let directory = self.mount_location(&wanted)?;
         if files::is_empty(&directory) {
@@ -88,15 +87,15 @@ impl Worker {
             self.record.change(|record| record.data = wanted)
         } else {
             self.unmount(&directory);
-            Err(format!("{spec} is not empty"))
+            Err(DiskError::NotEmpty(spec))
         }
     }
 
     /// The data stays where it is until the copy is complete. A failed move is given up.
-    fn move_data(&mut self, from: &Path, to: &Location) -> Result<(), String> {
+    fn move_data(&mut self, from: &Path, to: &Location) -> Result<(), NotReady> {
         let copied = match self.mount_location(to) {
             Err(problem) if self.may_yet_appear() => {
-                return Err(format!("waiting for its new data disk ({problem})"));
+                return Err(NotReady::NewDataDisk(problem));
             }
             // The next boot tries again. That keeps the right to clear a partial copy.
             Err(_) if self.data_setting.is_some() => return Ok(()),
@@ -118,7 +117,8 @@ impl Worker {
         })?;
         if self.record.data != *to {
             self.unmount(&to.directory());
-            let problem = copied.err().or(unsaved).unwrap_or_default();
+            let problem =
+                copied.err().or(unsaved).map(|error| error.to_string()).unwrap_or_default();
             self.notes.push(format!("the data was not moved: {problem}"));
         } else if was_on_disk {
             let marked = write_durably(&from.join(OUTDATED_FILE), b"");
@@ -131,7 +131,7 @@ impl Worker {
     }
 
     /// Mounts the persistent host directories, and then the data directory inside one of them.
-    fn publish(&mut self, data: &Path) -> Result<(), String> {
+    fn publish(&mut self, data: &Path) -> Result<(), DiskError> {
         let bind = |from: &Path, to: &str| -> io::Result<()> {
             Ok(mount(Some(from), to, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
         };
@@ -150,6 +150,6 @@ impl Worker {
         if let Err(error) = persist() {
             self.notes.push(format!("host directories are unavailable: {error}"));
         }
-        bind(data, DATA_DIR).map_err(|error| format!("failed to mount {DATA_DIR}: {error}"))
+        bind(data, DATA_DIR).map_err(failed_to("mount", DATA_DIR))
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::bramble::IDENTITY;
 use crate::disk::Disk;
+use crate::disk_error::{DiskError, failed_to};
 use crate::process::run;
 use crate::sys;
 use bramble_image_format::layout::NODE_DIR;
@@ -19,7 +20,7 @@ pub fn open_exclusively(disk: &Disk) -> io::Result<File> {
 }
 
 /// Removes a disk's partitions, and writes `mark` at its start.
-pub fn erase(disk: &Disk, mark: &str) -> Result<(), String> {
+pub fn erase(disk: &Disk, mark: &str) -> Result<(), DiskError> {
     let write = || {
         let mut file = open_exclusively(disk)?;
         for position in [SeekFrom::End(-(SIGNATURE_BYTES as i64)), SeekFrom::Start(0)] {
@@ -30,19 +31,19 @@ pub fn erase(disk: &Disk, mark: &str) -> Result<(), String> {
         file.write_all(mark.as_bytes())?;
         file.sync_all()
     };
-    write().map_err(|error| format!("failed to erase {}: {error}", disk.name()))?;
+    write().map_err(failed_to("erase", disk.name()))?;
     reread_partitions(disk)
 }
 
-pub fn reread_partitions(disk: &Disk) -> Result<(), String> {
-    run(r#"blockdev --rereadpt "$1""#, &[&disk.path()]).check()
+pub fn reread_partitions(disk: &Disk) -> Result<(), DiskError> {
+    Ok(run(r#"blockdev --rereadpt "$1""#, &[&disk.path()]).check()?)
 }
 
-pub fn format(device: &Path, label: &str) -> Result<(), String> {
+pub fn format(device: &Path, label: &str) -> Result<(), DiskError> {
     // Some USB adapters hang at a discard request.
     let script = r#"/usr/sbin/mke2fs -q -F -t ext4 -b 4096 -m 1 -E nodiscard -L "$2" "$1""#;
     let formatted = run(script, &[&device, &label]).check();
-    formatted.map_err(|error| format!("failed to format {}: {error}", device.display()))
+    formatted.map_err(failed_to("format", device.display()))
 }
 
 /// Returns the entries of a data directory, without PID 1's own.
@@ -62,7 +63,7 @@ pub fn has_node(directory: &Path) -> bool {
 }
 
 /// Deletes everything in a data directory but PID 1's state.
-pub fn clear(directory: &Path) -> Result<(), String> {
+pub fn clear(directory: &Path) -> Result<(), DiskError> {
     let remove = |entry: DirEntry| {
         if entry.file_type()?.is_dir() {
             fs::remove_dir_all(entry.path())
@@ -72,16 +73,16 @@ pub fn clear(directory: &Path) -> Result<(), String> {
     };
     let cleared = entries(directory).and_then(|entries| entries.into_iter().try_for_each(remove));
     let cleared = cleared.and_then(|()| sys::sync_file_system(File::open(directory)?));
-    cleared.map_err(|error| format!("failed to clear {}: {error}", directory.display()))
+    cleared.map_err(failed_to("clear", directory.display()))
 }
 
 /// Copies a data directory, with PID 1's state only if `with_state` is set, and syncs the copy.
-pub fn copy(from: &Path, to: &Path, with_state: bool) -> Result<(), String> {
+pub fn copy(from: &Path, to: &Path, with_state: bool) -> Result<(), DiskError> {
     let script = r#"
         tar() { /usr/bin/tar --numeric-owner --xattrs --xattrs-include='*' --warning=no-timestamp "$@"; }
         tar -c -C "$1" --sparse --anchored --exclude=./lost+found --exclude="./$3" . | tar -x -p -C "$2""#;
     run(script, &[&from, &to, &if with_state { "lost+found" } else { NODE_DIR }]).check()?;
-    File::open(to).and_then(sys::sync_file_system).map_err(|error| error.to_string())
+    File::open(to).and_then(sys::sync_file_system).map_err(failed_to("sync", to.display()))
 }
 
 /// Returns the used bytes of the file system that contains a directory.

@@ -7,6 +7,7 @@ use super::record::{Install, Location, Record};
 use super::{Worker, files, probe};
 use crate::console::log;
 use crate::disk::{Disk, Mbr};
+use crate::disk_error::{DiskError, NotReady, failed_to};
 use crate::sys::ShutdownMode;
 use crate::{data, fat};
 use bramble_image_format::layout::{
@@ -22,20 +23,20 @@ const MOUNT_POINT: &str = "/run/install";
 impl Worker {
     /// # Errors
     /// The node must not start: it waits for the destination, or has been installed there.
-    pub(super) fn finish_install(&mut self) -> Result<(), String> {
+    pub(super) fn finish_install(&mut self) -> Result<(), NotReady> {
         if self.record.is_installed {
             if !RESET_FILES.iter().any(|name| fat::path(name).exists()) {
-                return Err(self.installed_message());
+                return Err(self.installed());
             }
             self.record.change(|record| record.is_installed = false)?;
         }
         let Some(Install { mark, is_copied }) = self.record.install.clone() else { return Ok(()) };
         let target = probe::disks().find(|disk| has_mark(disk, &mark));
         if target.is_none() && self.may_yet_appear() {
-            return Err("waiting for the disk to install on".into());
+            return Err(NotReady::InstallTarget);
         }
         if !is_copied {
-            let copied = target.as_ref().ok_or("the disk is missing".into()).and_then(|target| {
+            let copied = target.as_ref().ok_or(DiskError::Missing).and_then(|target| {
                 self.report(|status| status.activity = format!("installing on {}", target.name()));
                 self.copy_node(target, &mark)
             });
@@ -49,27 +50,23 @@ impl Worker {
         match target {
             Some(target) => {
                 let written = self.table_for(&target).and_then(|table| target.write_mbr(&table));
-                written.map_err(|error| format!("failed to write {}: {error}", target.name()))?;
+                written.map_err(failed_to("write", target.name()))?;
             }
             // The mark is gone if the power failed just after that write.
             None if crate::disk::with_image().len() > 1 => {}
-            None => return Err("waiting for the disk to install on".into()),
+            None => return Err(NotReady::InstallTarget),
         }
         files::clear(&Location::System.directory())?;
         self.record
             .change(|record| *record = Record { is_installed: true, ..Record::default() })?;
-        let done = self.installed_message();
-        log(&done);
+        let done = self.installed();
+        log(&done.to_string());
         self.report(|status| status.shutdown = Some(ShutdownMode::Poweroff));
         Err(done)
     }
 
-    fn installed_message(&self) -> String {
-        format!(
-            "installed. Remove {}, and power the node on. To start a new node from this disk, create a file \
-             named reset next to bramble.toml",
-            self.system.name()
-        )
+    fn installed(&self) -> NotReady {
+        NotReady::Installed { source_disk: self.system.name().to_string() }
     }
 
     /// Returns the system disk's partition table, with a data partition that fills `target`.
@@ -81,7 +78,7 @@ impl Worker {
         Ok(table)
     }
 
-    fn copy_node(&self, target: &Disk, mark: &str) -> Result<(), String> {
+    fn copy_node(&self, target: &Disk, mark: &str) -> Result<(), DiskError> {
         let copy_system = || {
             let table = self.table_for(target)?;
             let (mut from, mut to) =
@@ -93,15 +90,15 @@ impl Worker {
             to.sync_all()?;
             target.write_mbr(&table.unbootable(mark))
         };
-        copy_system().map_err(|error| format!("failed to write {}: {error}", target.name()))?;
+        copy_system().map_err(failed_to("write", target.name()))?;
         files::reread_partitions(target)?;
         let (device, directory) = (target.partition(DATA_PARTITION), Path::new(MOUNT_POINT));
         files::format(&device, DATA_LABEL)?;
-        data::mount_ext4(&device, directory).map_err(|error| error.to_string())?;
+        data::mount_ext4(&device, directory).map_err(failed_to("mount", device.display()))?;
         let record = Record { install: None, ..self.record.clone() };
         let copied = files::copy(&Location::System.directory(), directory, true)
             .and_then(|()| record.save_in(&directory.join(NODE_DIR)));
-        copied.and(umount(directory).map_err(|error| error.to_string()))
+        copied.and(umount(directory).map_err(failed_to("unmount", device.display())))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Identifies disks and their file systems.
 
 use crate::disk::{self, Disk};
+use crate::disk_error::DiskError;
 use crate::identity::hex;
 use crate::process::run;
 use bramble_image_format::control;
@@ -62,13 +63,13 @@ pub fn file_systems(disk: &Disk) -> Vec<FileSystem> {
 ///
 /// # Errors
 /// None matches, or several do.
-pub fn find(system: &Disk, spec: &str) -> Result<FileSystem, String> {
+pub fn find(system: &Disk, spec: &str) -> Result<FileSystem, DiskError> {
     let all = disks().filter(|disk| disk != system).flat_map(|disk| file_systems(&disk));
     let mut matching = all.filter(|found| found.matches(spec));
     match (matching.next(), matching.next()) {
         (Some(only), None) => Ok(only),
-        (Some(_), Some(_)) => Err(format!("several file systems have {spec}")),
-        (None, _) => Err(format!("no connected disk has {spec}")),
+        (Some(_), Some(_)) => Err(DiskError::Ambiguous(spec.into())),
+        (None, _) => Err(DiskError::NotFound(spec.into())),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Where the node's data is, and which change is under way. Each step of a change ends by saving this
 //! record, so that the next boot resumes the change after a power failure.
 
+use crate::disk_error::{DiskError, NotReady, failed_to};
 use crate::identity::{state_dir, write_durably};
 use crate::{process, sys};
 use bramble_image_format::layout::SYSTEM_DATA_DIR;
@@ -59,21 +60,19 @@ impl Location {
 impl Record {
     /// # Errors
     /// The file exists, but is unreadable.
-    pub fn load() -> Result<Record, String> {
+    pub fn load() -> Result<Record, DiskError> {
         let loaded = match fs::read(state_dir().join(FILE)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Record::default()),
             bytes => bytes.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
         };
-        loaded.map_err(|error| {
-            format!("{FILE}, which says where the data is, is unreadable: {error}")
-        })
+        loaded.map_err(|cause| DiskError::UnreadableRecord { file: FILE, cause })
     }
 
     /// Applies a change only if it can be saved.
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn change(&mut self, change: impl FnOnce(&mut Record)) -> Result<(), String> {
+    pub fn change(&mut self, change: impl FnOnce(&mut Record)) -> Result<(), DiskError> {
         let mut changed = self.clone();
         change(&mut changed);
         let reserve = state_dir().join(RESERVE_FILE);
@@ -93,9 +92,12 @@ impl Record {
     ///
     /// # Errors
     /// The node is shutting down, which may have interrupted the copy.
-    pub fn conclude(&mut self, change: impl FnOnce(&mut Record)) -> Result<Option<String>, String> {
+    pub fn conclude(
+        &mut self,
+        change: impl FnOnce(&mut Record),
+    ) -> Result<Option<DiskError>, NotReady> {
         if process::are_being_stopped() {
-            return Err("shutting down".into());
+            return Err(NotReady::ShuttingDown);
         }
         let Err(problem) = self.change(change) else { return Ok(None) };
         *self = Record { move_to: None, install: None, ..Record::load()? };
@@ -104,10 +106,10 @@ impl Record {
 
     /// # Errors
     /// The file cannot be written.
-    pub fn save_in(&self, directory: &Path) -> Result<(), String> {
+    pub fn save_in(&self, directory: &Path) -> Result<(), DiskError> {
         let bytes = serde_json::to_vec(self).unwrap_or_default();
         let saved = write_durably(&directory.join(FILE), &bytes);
-        saved.map_err(|error| format!("failed to save {FILE}: {error}"))
+        saved.map_err(failed_to("save", FILE))
     }
 
     pub fn needs_only_system_disk(&self) -> bool {

@@ -5,6 +5,7 @@ use super::record::{Install, Location};
 use super::{Worker, files};
 use crate::console::log;
 use crate::disk::Disk;
+use crate::disk_error::DiskError;
 use crate::identity::random_id;
 use crate::sys::ShutdownMode;
 use bramble_image_format::config::mount_name;
@@ -18,7 +19,7 @@ const DATA_DISK_LABEL: &str = "bramble-data";
 const SPARE_BYTES: u64 = 512 << 20;
 
 impl Worker {
-    pub(super) fn handle(&mut self, request: Request) -> Result<Reply, String> {
+    pub(super) fn handle(&mut self, request: Request) -> Result<Reply, DiskError> {
         match request {
             Request::UseDisk { disk, id, purpose, erase } => {
                 self.use_disk(&disk, &id, purpose, erase)?;
@@ -56,26 +57,26 @@ impl Worker {
         id: &str,
         purpose: Purpose,
         erase: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), DiskError> {
         let disk = probe::disks().find(|disk| disk.name() == name);
-        let disk = disk.ok_or_else(|| format!("this node has no disk {name}"))?;
+        let disk = disk.ok_or_else(|| DiskError::Unknown(name.into()))?;
         let view = self.describe(&disk);
         if view.id != id {
-            return Err(format!("{name} has changed since it was listed. List the disks again"));
+            return Err(DiskError::Changed(name.into()));
         }
         if self.status().shutdown.is_some() {
-            return Err("the node is about to reboot".into());
+            return Err(DiskError::Rebooting);
         }
         if purpose == Purpose::Data && self.data_setting.is_some() {
-            return Err("bramble.toml names the data disk. Change disks.data there".into());
+            return Err(DiskError::DataDiskConfigured);
         }
         let is_move_back = purpose == Purpose::Data && view.is_system && !view.is_data;
         if (view.is_system && !is_move_back) || view.is_data || !view.mounts.is_empty() {
-            return Err(format!("{name} is in use"));
+            return Err(DiskError::InUse(name.into()));
         }
         match purpose {
             Purpose::Mount(directory) => return self.add_mount(&disk, &directory, erase),
-            _ if !erase && !is_move_back => return Err(format!("{name} must be erased for this")),
+            _ if !erase && !is_move_back => return Err(DiskError::NeedsErasing(name.into())),
             Purpose::Data => {
                 check_size(&view, &self.record.data)?;
                 let to = if is_move_back {
@@ -90,9 +91,7 @@ impl Worker {
                 let sector =
                     std::fs::read_to_string(format!("/sys/block/{name}/queue/logical_block_size"));
                 if sector.is_ok_and(|bytes| bytes.trim() != SECTOR_BYTES.to_string()) {
-                    return Err(format!(
-                        "{name} can only be a data disk: its sectors are not 512 bytes"
-                    ));
+                    return Err(DiskError::SectorSize(name.into()));
                 }
                 let mark = format!("bramble install {}", random_id());
                 files::erase(&disk, &mark)?;
@@ -104,35 +103,32 @@ impl Worker {
         Ok(())
     }
 
-    fn add_mount(&mut self, disk: &Disk, name: &str, erase: bool) -> Result<(), String> {
-        mount_name(name).map_err(|hint| format!("invalid name {name:?}; {hint}"))?;
+    fn add_mount(&mut self, disk: &Disk, name: &str, erase: bool) -> Result<(), DiskError> {
+        mount_name(name)
+            .map_err(|hint| DiskError::InvalidName { name: name.into(), hint: hint.to_string() })?;
         // A name whose disk is gone may be used again.
         if self.devices.contains_key(&Path::new(DISKS_DIR).join(name))
             || self.mount_settings.contains_key(name)
         {
-            return Err(format!("{DISKS_DIR}/{name} is in use"));
+            return Err(DiskError::InUse(format!("{DISKS_DIR}/{name}")));
         }
         let found = if erase {
             format_disk(disk, name)?
         } else {
             let mut all = probe::file_systems(disk).into_iter();
             let usable = all.find(|found| found.mount_options().is_some());
-            usable.ok_or(
-                "the disk has no ext4, btrfs, exFAT or FAT file system, so it must be erased",
-            )?
+            usable.ok_or(DiskError::NoFileSystem)?
         };
         self.mount_further_disk(name, &found.spec())?;
         self.record.change(|record| drop(record.mounts.insert(name.into(), found.spec())))
     }
 
-    fn forget_mount(&mut self, name: &str) -> Result<(), String> {
+    fn forget_mount(&mut self, name: &str) -> Result<(), DiskError> {
         if self.mount_settings.contains_key(name) {
-            return Err(format!(
-                "bramble.toml mounts {DISKS_DIR}/{name}. Remove disks.{name} there"
-            ));
+            return Err(DiskError::MountConfigured(name.into()));
         }
         if !self.record.mounts.contains_key(name) {
-            return Err(format!("no disk is mounted at {DISKS_DIR}/{name}"));
+            return Err(DiskError::NotMounted(name.into()));
         }
         self.record.change(|record| drop(record.mounts.remove(name)))?;
         self.unmount(&Path::new(DISKS_DIR).join(name));
@@ -140,22 +136,20 @@ impl Worker {
     }
 }
 
-fn check_size(disk: &control::Disk, source: &Location) -> Result<(), String> {
+fn check_size(disk: &control::Disk, source: &Location) -> Result<(), DiskError> {
     let needed = files::used_bytes(&source.directory()) / 10 * 11 + SPARE_BYTES;
     if disk.bytes < needed {
-        Err(format!("{} is too small; {} MiB are needed", disk.name, needed >> 20))
+        Err(DiskError::TooSmall { disk: disk.name.clone(), needed_mib: needed >> 20 })
     } else {
         Ok(())
     }
 }
 
 /// Puts one file system on the whole disk.
-fn format_disk(disk: &Disk, label: &str) -> Result<FileSystem, String> {
+fn format_disk(disk: &Disk, label: &str) -> Result<FileSystem, DiskError> {
     log(&format!("formatting {}", disk.name()));
     files::erase(disk, "")?;
     files::format(&disk.path(), label)?;
     let found = probe::file_systems(disk).into_iter().next();
-    found.ok_or_else(|| {
-        format!("{} has no file system after formatting, and may be broken", disk.name())
-    })
+    found.ok_or_else(|| DiskError::Broken(disk.name().to_string()))
 }

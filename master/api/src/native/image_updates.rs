@@ -29,7 +29,7 @@ pub(crate) async fn pull(call: &RequestContext, body: Body) -> Result<Reply, Api
         )));
     }
     let resolved = resolve_all(&call.api().leader()?, request).await;
-    Ok(reply::json(StatusCode::OK, &resolved.map_err(ApiError::Volume)?))
+    Ok(reply::json(StatusCode::OK, &resolved?))
 }
 
 /// `GET updates`.
@@ -70,8 +70,7 @@ pub(crate) async fn update(call: &RequestContext, id: &AppId) -> Result<Reply, A
     let (app, updated) = found.map_err(ProposeError::Rejected)?;
     let (change, update) = match updated {
         Some(updated) => {
-            let (change, update) =
-                prepare(&call.api().leader()?, updated).await.map_err(ApiError::Volume)?;
+            let (change, update) = prepare(&call.api().leader()?, updated).await?;
             (change, Some(update))
         }
         None => (AppChange::Restart(id.clone()), None),

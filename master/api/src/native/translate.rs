@@ -135,9 +135,7 @@ async fn complete_from_images(
         .collect();
     let (leader, mut declared, mut warnings) = (call.api().leader()?, BTreeMap::new(), Vec::new());
     for (images, policy) in [(others, PullPolicy::Missing), (always_pulled, PullPolicy::Always)] {
-        let resolved = resolve_all(&leader, PullRequest { images, policy, dry_run: false })
-            .await
-            .map_err(ApiError::Volume)?;
+        let resolved = resolve_all(&leader, PullRequest { images, policy, dry_run: false }).await?;
         warnings.extend(resolved.iter().filter_map(ResolvedImage::warning));
         declared.extend(resolved.into_iter().map(|image| (image.image, image.volumes)));
     }

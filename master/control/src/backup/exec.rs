@@ -1,7 +1,9 @@
 //! Runs a command in a task, for backup commands and restic.
 
-use crate::leader::{Leader, Outcome};
-use crate::streams::AgentStream;
+use super::error::LastLines;
+use crate::backup::FullBackupError;
+use crate::leader::Leader;
+use crate::streams::{AgentStream, StreamError};
 use bramble_core::model::{AgentId, TaskId};
 use bramble_net::{read_frame, write_frame};
 use bramble_protocol::message::{ExecInput, ExecOutput, StreamRequest};
@@ -26,7 +28,6 @@ pub struct Output {
     receive: quinn::RecvStream,
     reads_bulk: Arc<AtomicBool>,
     errors: Vec<u8>,
-    exit_code: Option<i32>,
 }
 
 pub async fn exec(
@@ -34,7 +35,7 @@ pub async fn exec(
     agent_id: &AgentId,
     task_id: &TaskId,
     command: Vec<String>,
-) -> Outcome<(Input, Output)> {
+) -> Result<(Input, Output), FullBackupError> {
     let request = StreamRequest::Exec {
         options: <_>::default(),
         task_id: task_id.clone(),
@@ -47,7 +48,7 @@ pub async fn exec(
     let AgentStream { send, receive } = leader.open(agent_id, request).await?;
     let reads_bulk = Arc::<AtomicBool>::default();
     let input = Input { send, reads_bulk: reads_bulk.clone() };
-    Ok((input, Output { receive, reads_bulk, errors: Vec::new(), exit_code: None }))
+    Ok((input, Output { receive, reads_bulk, errors: Vec::new() }))
 }
 
 impl Input {
@@ -70,7 +71,7 @@ impl Input {
 
 impl Output {
     /// Returns the next part of the standard output, or `None` once the command has succeeded.
-    pub async fn next(&mut self) -> Outcome<Option<Vec<u8>>> {
+    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, FullBackupError> {
         loop {
             match read_frame(&mut self.receive).await.ok().flatten() {
                 Some(ExecOutput::Bulk(bytes)) if bytes.is_empty() => {
@@ -85,18 +86,12 @@ impl Output {
                 }
                 Some(ExecOutput::Exited(0)) => return Ok(None),
                 Some(ExecOutput::Exited(code)) => {
-                    self.exit_code = Some(code);
-                    return Err(self.describe(&format!("exit code {code}")));
+                    return Err(FullBackupError::Exited { code, stderr: self.last_lines() });
                 }
-                Some(ExecOutput::Failed(reason)) => return Err(reason),
-                None => return Err(self.describe("the task or its node has stopped")),
+                Some(ExecOutput::Failed(reason)) => return Err(StreamError::Failed(reason).into()),
+                None => return Err(FullBackupError::TaskStopped { stderr: self.last_lines() }),
             }
         }
-    }
-
-    /// Returns the exit code of a command that has failed.
-    pub fn exit_code(&self) -> Option<i32> {
-        self.exit_code
     }
 
     /// Returns the lines of the error output, unless some were dropped.
@@ -105,14 +100,11 @@ impl Output {
             .then(|| String::from_utf8_lossy(&self.errors).into_owned())
     }
 
-    /// Appends the last lines of the error output to a description.
-    pub fn describe(&self, what: &str) -> String {
+    pub fn last_lines(&self) -> LastLines {
         let errors = String::from_utf8_lossy(&self.errors);
         let lines: Vec<&str> =
             errors.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
         let last = lines[lines.len().saturating_sub(QUOTED_LINES)..].iter();
-        let quoted: Vec<String> =
-            last.map(|line| line.chars().take(QUOTED_CHARS).collect()).collect();
-        if quoted.is_empty() { what.into() } else { format!("{what}: {}", quoted.join("; ")) }
+        LastLines(last.map(|line| line.chars().take(QUOTED_CHARS).collect()).collect())
     }
 }

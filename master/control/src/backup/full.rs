@@ -2,8 +2,9 @@
 //! directory to a destination.
 
 use super::exec::exec;
+use crate::backup::FullBackupError;
 use crate::leader::backup_activity::ActivityGuard;
-use crate::leader::{Directory, DirectorySource, Leader, Outcome};
+use crate::leader::{Directory, DirectorySource, Leader};
 use crate::streams::AgentStream;
 use bramble_core::backup::{BackupPlan, CopyMethod, DirectorySet, Hook, VolumeSet};
 use bramble_core::model::{AgentId, State};
@@ -19,10 +20,18 @@ const HOOK_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 #[allow(async_fn_in_trait)]
 pub trait Destination {
     /// Reports the current step.
-    async fn progress(&mut self, step: &str) -> Outcome<()>;
+    async fn progress(&mut self, step: &str) -> Result<(), FullBackupError>;
     /// Saves the tar archive that an agent sends.
-    async fn save_archive(&mut self, item: BackupItem, archive: AgentStream) -> Outcome<()>;
-    async fn save_directory(&mut self, item: BackupItem, directory: &Directory) -> Outcome<()>;
+    async fn save_archive(
+        &mut self,
+        item: BackupItem,
+        archive: AgentStream,
+    ) -> Result<(), FullBackupError>;
+    async fn save_directory(
+        &mut self,
+        item: BackupItem,
+        directory: &Directory,
+    ) -> Result<(), FullBackupError>;
 }
 
 /// The agents that have each loaded image, by name and digest.
@@ -35,11 +44,11 @@ pub struct FullBackup<'a, D> {
 }
 
 /// Asks the connected agents for their images, and returns those that no registry has.
-pub async fn loaded_images(leader: &Leader) -> Outcome<LoadedImages> {
+pub async fn loaded_images(leader: &Leader) -> Result<LoadedImages, FullBackupError> {
     let mut images = LoadedImages::new();
     for agent_id in leader.streams.connected() {
         let listing = leader.open(&agent_id, StreamRequest::ListImages).await?.read_response();
-        let listing: Vec<ImageSummary> = listing.await.map_err(|error| error.to_string())?;
+        let listing: Vec<ImageSummary> = listing.await?;
         for ImageSummary { reference, digest, .. } in listing {
             images.entry((reference, digest)).or_default().push(agent_id.clone());
         }
@@ -49,7 +58,7 @@ pub async fn loaded_images(leader: &Leader) -> Outcome<LoadedImages> {
 
 impl<D: Destination> FullBackup<'_, D> {
     /// Copies everything in a plan, and returns what the backup does not contain.
-    pub async fn run(&mut self, plan: &BackupPlan) -> Outcome<Vec<String>> {
+    pub async fn run(&mut self, plan: &BackupPlan) -> Result<Vec<String>, FullBackupError> {
         let connected = self.leader.streams.connected();
         let mut images = loaded_images(self.leader).await?;
         let mut omitted = self.leader.store.read(|state| {
@@ -59,12 +68,14 @@ impl<D: Destination> FullBackup<'_, D> {
         for hook in &plan.hooks {
             self.step(format!("running the backup command of {}", hook.app)).await?;
             let ran = tokio::time::timeout(HOOK_TIMEOUT, run_hook(self.leader, hook)).await;
-            ran.unwrap_or_else(|_| Err("it did not finish within an hour".into()))
-                .map_err(|error| format!("the backup command of {} failed: {error}", hook.app))?;
+            ran.unwrap_or_else(|_| {
+                Err(FullBackupError::TimedOut { timeout: HOOK_TIMEOUT, stderr: <_>::default() })
+            })
+            .map_err(|error| error.context(format!("the backup command of {} failed", hook.app)))?;
         }
         for ((name, digest), holders) in images {
             let saved = self.save_image(&name, digest, &holders).await;
-            saved.map_err(|error| format!("failed to back up the image {name}: {error}"))?;
+            saved.map_err(|error| error.context(format!("failed to back up the image {name}")))?;
         }
         for set in &plan.volumes {
             self.save_volumes(set).await?;
@@ -76,15 +87,21 @@ impl<D: Destination> FullBackup<'_, D> {
         Ok(omitted)
     }
 
-    async fn step(&mut self, step: String) -> Outcome<()> {
+    async fn step(&mut self, step: String) -> Result<(), FullBackupError> {
         self.destination.progress(&step).await?;
         self.activity.update(|running| running.progress = step);
         Ok(())
     }
 
-    async fn save_image(&mut self, name: &str, digest: String, holders: &[AgentId]) -> Outcome<()> {
+    async fn save_image(
+        &mut self,
+        name: &str,
+        digest: String,
+        holders: &[AgentId],
+    ) -> Result<(), FullBackupError> {
         self.step(format!("copying the image {name}")).await?;
-        let mut failure = String::new();
+        let mut failure =
+            FullBackupError::ImageUnavailable { image: name.into(), nodes: Vec::new() };
         for holder in holders {
             match self
                 .leader
@@ -99,7 +116,7 @@ impl<D: Destination> FullBackup<'_, D> {
                         .save_archive(BackupItem { digest: Some(digest), ..item }, archive)
                         .await;
                 }
-                Err(error) => failure = error,
+                Err(error) => failure = error.into(),
             }
         }
         Err(failure)
@@ -111,7 +128,7 @@ impl<D: Destination> FullBackup<'_, D> {
         method: CopyMethod,
         agent_id: &AgentId,
         source: DirectorySource,
-    ) -> Outcome<()> {
+    ) -> Result<(), FullBackupError> {
         let (what, node) = (item.to_string(), item.node.clone());
         self.step(format!("copying {what}")).await?;
         let directory = Directory { agent_id: agent_id.clone(), source };
@@ -119,16 +136,16 @@ impl<D: Destination> FullBackup<'_, D> {
             .destination
             .save_directory(BackupItem { method: Some(method), ..item }, &directory)
             .await;
-        saved.map_err(|error| format!("failed to back up {what} from {node}: {error}"))
+        saved.map_err(|error| error.context(format!("failed to back up {what} from {node}")))
     }
 
-    async fn save_host_directories(&mut self, set: &DirectorySet) -> Outcome<()> {
+    async fn save_host_directories(&mut self, set: &DirectorySet) -> Result<(), FullBackupError> {
         let apps = set.paused.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let (leader, mut pause) = (self.leader, None);
         if !set.paused.is_empty() {
             self.step(format!("stopping {apps}")).await?;
             let paused = leader.pause_apps(&set.paused).await;
-            pause = Some(paused.map_err(|error| format!("cannot pause {apps}: {error}"))?);
+            pause = Some(paused.map_err(|error| error.context(format!("cannot pause {apps}")))?);
         }
         let method = if pause.is_some() { CopyMethod::Paused } else { CopyMethod::Live };
         for host in &set.directories {
@@ -137,14 +154,10 @@ impl<D: Destination> FullBackup<'_, D> {
             self.save_directory(item, method, &set.agent_id, source).await?;
         }
         let Some(pause) = pause else { return Ok(()) };
-        if pause.end().await {
-            Ok(())
-        } else {
-            Err(format!("{apps} started again during the copy"))
-        }
+        if pause.end().await { Ok(()) } else { Err(FullBackupError::Resumed { apps }) }
     }
 
-    async fn save_volumes(&mut self, set: &VolumeSet) -> Outcome<()> {
+    async fn save_volumes(&mut self, set: &VolumeSet) -> Result<(), FullBackupError> {
         let first = set.volumes.first().filter(|volume| volume.method == CopyMethod::Paused);
         let mut pause = None;
         if let Some(first) = first {
@@ -153,7 +166,7 @@ impl<D: Destination> FullBackup<'_, D> {
             pause = Some((
                 first,
                 paused.map_err(|error| {
-                    format!("cannot pause the apps of the volume {}: {error}", first.name)
+                    error.context(format!("cannot pause the apps of the volume {}", first.name))
                 })?,
             ));
         }
@@ -175,15 +188,19 @@ impl<D: Destination> FullBackup<'_, D> {
         if pause.end().await {
             Ok(())
         } else {
-            Err(format!("the apps of the volume {} started again during the copy", first.name))
+            Err(FullBackupError::Resumed { apps: format!("the apps of the volume {}", first.name) })
         }
     }
 }
 
 /// Describes the loaded images that apps or jobs name, and that no connected agent has.
-fn lost_images(state: &State, connected: &[AgentId], found: &LoadedImages) -> Outcome<Vec<String>> {
+fn lost_images(
+    state: &State,
+    connected: &[AgentId],
+    found: &LoadedImages,
+) -> Result<Vec<String>, FullBackupError> {
     let absent = state.agents.values().filter(|agent| !connected.contains(&agent.id));
-    let absent: Vec<&str> = absent.map(|agent| &*agent.name).collect();
+    let absent: Vec<String> = absent.map(|agent| agent.name.clone()).collect();
     let of_apps = state.apps.values().flat_map(|record| record.app.images());
     let used: BTreeSet<String> = of_apps.chain(state.image_users().into_keys()).collect();
     let is_lost = |name: &String| {
@@ -193,15 +210,12 @@ fn lost_images(state: &State, connected: &[AgentId], found: &LoadedImages) -> Ou
         if absent.is_empty() {
             return Ok(format!("the image {name}, which no node has"));
         }
-        Err(format!(
-            "no connected node has the image {name}. Start {}, or load it again",
-            absent.join(" or ")
-        ))
+        Err(FullBackupError::ImageUnavailable { image: name, nodes: absent.clone() })
     });
     lost.collect()
 }
 
-async fn run_hook(leader: &Leader, hook: &Hook) -> Outcome<()> {
+async fn run_hook(leader: &Leader, hook: &Hook) -> Result<(), FullBackupError> {
     let command = vec!["/bin/sh".into(), "-c".into(), hook.command.clone()];
     let (mut input, mut output) = exec(leader, &hook.agent_id, &hook.task_id, command).await?;
     input.close().await;

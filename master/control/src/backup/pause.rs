@@ -1,7 +1,8 @@
 //! Stops the tasks that write to volumes or bound paths while the files are copied or changed.
 
+use crate::backup::FullBackupError;
+use crate::leader::Leader;
 use crate::leader::backup_activity::PauseGuard;
-use crate::leader::{Leader, Outcome};
 use bramble_core::command::{Command, VolumeChange};
 use bramble_core::model::{AppId, OperationKind, State, VolumeId};
 use bramble_core::volumes::Paused;
@@ -22,24 +23,20 @@ pub struct Pause<'a> {
 
 impl Leader {
     /// Returns once no task uses the volume.
-    pub async fn pause(&self, id: &VolumeId) -> Outcome<Pause<'_>> {
+    pub async fn pause(&self, id: &VolumeId) -> Result<Pause<'_>, FullBackupError> {
         let guard = self.leader_state.pauses.hold(Paused::Volume(id.clone()));
         let begin = VolumeChange::Begin { id: id.clone(), kind: OperationKind::Pause };
         let operation = self.commit(Command::ChangeVolume(begin)).await?.index;
         let stopped = self.store.wait_for(PAUSE_TIMEOUT, |state| {
             let current = state.volumes.get(id).and_then(|volume| volume.operation.as_ref());
             let Some(current) = current.filter(|current| current.id == operation) else {
-                return Some(
-                    Err("its node is unreachable, or the pause was cancelled".to_string()),
-                );
+                return Some(Err(FullBackupError::PauseCancelled));
             };
             let is_unused = |id| state.tasks_mounting(id).next().is_none();
             (current.stops_tasks && state.moves_with(id).into_iter().all(is_unused))
                 .then_some(Ok(()))
         });
-        stopped
-            .await
-            .unwrap_or_else(|| Err("a task or job run still uses it after 15 minutes".into()))?;
+        stopped.await.unwrap_or(Err(FullBackupError::StillInUse))?;
         let id = id.clone();
         let is_paused = move |state: &State| {
             let current = state.volumes.get(&id).and_then(|volume| volume.operation.as_ref());
@@ -49,14 +46,14 @@ impl Leader {
     }
 
     /// Returns once the apps have no tasks. Only the running backup may call this.
-    pub async fn pause_apps(&self, apps: &BTreeSet<AppId>) -> Outcome<Pause<'_>> {
+    pub async fn pause_apps(&self, apps: &BTreeSet<AppId>) -> Result<Pause<'_>, FullBackupError> {
         let guard = self.leader_state.pauses.hold(Paused::Apps);
         self.commit(Command::ChangeVolume(VolumeChange::PauseApps { apps: apps.clone() })).await?;
         let stopped = self.store.wait_for(PAUSE_TIMEOUT, |state| {
             let mut instances = apps.iter().flat_map(|id| state.instances_of(id));
             instances.all(|instance| instance.task.is_none()).then_some(())
         });
-        stopped.await.ok_or("a task still runs after 15 minutes")?;
+        stopped.await.ok_or(FullBackupError::StillInUse)?;
         let apps = apps.clone();
         let is_paused = Box::new(move |state: &State| state.paused_apps == apps);
         Ok(Pause { leader: self, is_paused, guard })

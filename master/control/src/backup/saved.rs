@@ -1,5 +1,6 @@
 //! Reads the state file of a full backup.
 
+use crate::backup::FullBackupError;
 use crate::consensus::StateSnapshot;
 use crate::vault::open_secrets;
 use bramble_core::model::State;
@@ -18,18 +19,15 @@ pub struct SavedCluster {
 }
 
 impl SavedCluster {
-    /// Decodes an unencrypted file. The error is a message for the user.
-    pub fn decode(file: &[u8]) -> Result<Self, String> {
-        let backup = backup::open(file, None).map_err(|error| error.to_string())?;
-        let contents = backup.contents.ok_or(
-            "this backup has only the state. Restore it with `bramble restore FILE` on a node",
-        )?;
+    /// Decodes an unencrypted file.
+    pub fn decode(file: &[u8]) -> Result<Self, FullBackupError> {
+        let backup = backup::open(file, None)?;
+        let contents = backup.contents.ok_or(FullBackupError::OnlyState)?;
         let state = StateSnapshot::decode(&backup.snapshot)
-            .map_err(|error| error.to_string())?
+            .map_err(|error| FullBackupError::Rejected(error.to_string()))?
             .state()
             .clone();
-        let secrets =
-            open_secrets(&state, backup.data_key.as_ref()).map_err(|error| error.to_string())?;
+        let secrets = open_secrets(&state, backup.data_key.as_ref())?;
         Ok(Self {
             cluster_id: backup.cluster_id,
             ca_certificate: backup.ca_certificate,

@@ -28,7 +28,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
 
 async fn take_backups(control: &Control, leader: &Leader) {
     if let Err(error) = offsite::stop_runs(leader).await {
-        tracing::warn!(error, "failed to stop the backup tasks of an earlier leader");
+        tracing::warn!(%error, "failed to stop the backup tasks of an earlier leader");
     }
     let (mut changes, mut activity) = (control.store.watch(), control.leader_state.backup.watch());
     let began = Instant::now();
@@ -102,7 +102,7 @@ async fn take_backup(
             .then_some(())
     });
     let (volumes, error) = tokio::select! {
-        result = taking => result.map_or_else(|error| (None, Some(error)), |(volumes, error)| (Some(volumes), error)),
+        result = taking => result.map_or_else(|error| (None, Some(error.to_string())), |(volumes, error)| (Some(volumes), error)),
         _ = replaced => return true,
     };
     drop(activity);
@@ -111,7 +111,7 @@ async fn take_backup(
     while let Err(error) = leader.commit(Command::ChangeBackups(finish.clone())).await
         && control.store.read(|state| state.backups.is_some())
     {
-        tracing::warn!(error, "failed to record a backup, will retry");
+        tracing::warn!(%error, "failed to record a backup, will retry");
         tokio::time::sleep(Duration::from_millis(RETRY_MS)).await;
     }
     true

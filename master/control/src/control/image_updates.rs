@@ -1,8 +1,8 @@
 //! Updates the images of apps that have a schedule, one app at a time.
 
 use super::Control;
-use crate::image_updates::{prepare, record, resolve_all};
-use crate::leader::{Leader, Outcome};
+use crate::image_updates::{UpdateError, prepare, record, resolve_all};
+use crate::leader::Leader;
 use bramble_core::command::Command;
 use bramble_core::level;
 use bramble_core::model::{AppId, AppRecord, DeploymentId, ImageUpdates, State, Time};
@@ -23,8 +23,8 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             let date = leader.store.date();
             for id in leader.store.read(|state| due_apps(state, date)) {
                 if let Err(error) = Box::pin(update(&leader, &id, date)).await {
-                    tracing::warn!(app_id = %id, error, "scheduled image update failed");
-                    let failed = ImageUpdates { error: Some(error), ..<_>::default() };
+                    tracing::warn!(app_id = %id, %error, "scheduled image update failed");
+                    let failed = ImageUpdates { error: Some(error.to_string()), ..<_>::default() };
                     // Without a quorum, the alert about that matters more.
                     let _no_quorum = record(&leader, &id, failed).await;
                 }
@@ -51,7 +51,7 @@ fn due_apps(state: &State, date: Time) -> Vec<AppId> {
     apps.filter(is_due).map(|record| record.app.id.clone()).collect()
 }
 
-async fn update(leader: &Leader, id: &AppId, date: Time) -> Outcome<()> {
+async fn update(leader: &Leader, id: &AppId, date: Time) -> Result<(), UpdateError> {
     let Some((app, updates)) = leader.store.read(|state| {
         state.apps.get(id).map(|record| (record.app.clone(), record.updates.clone()))
     }) else {
@@ -71,7 +71,10 @@ async fn update(leader: &Leader, id: &AppId, date: Time) -> Outcome<()> {
         },
     )
     .await?;
-    resolved.into_iter().find_map(|image| image.error).map_or(Ok(()), Err)?;
+    resolved
+        .into_iter()
+        .find_map(|image| image.error.map(UpdateError::Lookup))
+        .map_or(Ok(()), Err)?;
     let is_current =
         |state: &State| state.apps.get(id).is_some_and(|record| record.app.version == app.version);
     // An image that was rolled back is not tried again.
@@ -83,7 +86,7 @@ async fn update(leader: &Leader, id: &AppId, date: Time) -> Outcome<()> {
     };
     let (change, _) = prepare(leader, updated).await?;
     if !leader.store.read(is_current) {
-        return Err("the app was changed during the update".into());
+        return Err(UpdateError::AppChanged);
     }
     let deployment_id = DeploymentId::new(uuid::Uuid::new_v4().to_string());
     leader

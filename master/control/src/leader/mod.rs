@@ -10,7 +10,7 @@ pub mod pull_claims;
 pub mod queue;
 pub mod volume_reports;
 
-pub use access::{Directory, DirectorySource, Leader, Outcome};
+pub use access::{Directory, DirectorySource, Leader, LeaderError};
 
 use bramble_core::model::AgentId;
 

@@ -8,8 +8,9 @@ use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::backup::plan_backup;
 use bramble_core::model::BackupOptions;
+use bramble_master::backup::FullBackupError;
 use bramble_master::backup::{Destination, FullBackup};
-use bramble_master::leader::{Directory, Leader, Outcome};
+use bramble_master::leader::{Directory, Leader};
 use bramble_master::streams::AgentStream;
 use bramble_protocol::backup::{BackupContents, BackupFrame, BackupItem};
 use bramble_protocol::message::StreamRequest;
@@ -17,19 +18,21 @@ use bramble_protocol::volume::VolumeRequest;
 use futures_util::TryStreamExt;
 use http::StatusCode;
 
-const BUSY: &str = "another backup is running. Try again when it has finished";
-
 struct ClientDestination<'a> {
     leader: &'a Leader,
     frames: FrameSender,
 }
 
 impl Destination for ClientDestination<'_> {
-    async fn progress(&mut self, step: &str) -> Outcome<()> {
+    async fn progress(&mut self, step: &str) -> Result<(), FullBackupError> {
         self.frames.send(BackupFrame::Progress(step.into())).await
     }
 
-    async fn save_archive(&mut self, item: BackupItem, mut archive: AgentStream) -> Outcome<()> {
+    async fn save_archive(
+        &mut self,
+        item: BackupItem,
+        mut archive: AgentStream,
+    ) -> Result<(), FullBackupError> {
         self.frames.send(BackupFrame::Item(item)).await?;
         while let Some(chunk) = archive.next_chunk().await? {
             self.frames.send(BackupFrame::Data(chunk)).await?;
@@ -37,7 +40,11 @@ impl Destination for ClientDestination<'_> {
         Ok(())
     }
 
-    async fn save_directory(&mut self, item: BackupItem, directory: &Directory) -> Outcome<()> {
+    async fn save_directory(
+        &mut self,
+        item: BackupItem,
+        directory: &Directory,
+    ) -> Result<(), FullBackupError> {
         let archive =
             self.leader.open_directory(directory, VolumeRequest::Export { snapshot: None }).await?;
         self.save_archive(item, archive).await
@@ -53,7 +60,7 @@ pub(crate) async fn send_data(call: &RequestContext, body: Body) -> Result<Reply
     })?;
     respond_with_frames(call, |frames| async move {
         let (activity, started_at) =
-            (leader.leader_state.backup.begin().ok_or(BUSY)?, leader.store.date());
+            (leader.leader_state.backup.begin().ok_or(FullBackupError::Busy)?, leader.store.date());
         let destination = &mut ClientDestination { leader: &leader, frames };
         let omitted =
             FullBackup { leader: &leader, activity: &activity, destination }.run(&plan).await?;

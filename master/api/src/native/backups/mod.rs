@@ -19,7 +19,8 @@ use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::level;
 use bramble_core::model::{BackupOptions, State};
-use bramble_master::leader::{Leader, Outcome};
+use bramble_master::backup::FullBackupError;
+use bramble_master::leader::Leader;
 use bramble_protocol::backup::{BackupContents, BackupFrame};
 use bramble_protocol::codec;
 use http::StatusCode;
@@ -36,17 +37,16 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 struct FrameSender(mpsc::Sender<BackupFrame>);
 
 impl FrameSender {
-    async fn send(&self, frame: BackupFrame) -> Outcome<()> {
-        self.0
-            .send_timeout(frame, STALL_TIMEOUT)
-            .await
-            .map_err(|_| "the client has stopped reading".into())
+    async fn send(&self, frame: BackupFrame) -> Result<(), FullBackupError> {
+        self.0.send_timeout(frame, STALL_TIMEOUT).await.map_err(|_| FullBackupError::ClientStalled)
     }
 }
 
 /// Responds with the frames that `work` sends, and then its result. The work is cancelled if the client
 /// disconnects.
-fn respond_with_frames<F: Future<Output = Outcome<BackupContents>> + Send + 'static>(
+fn respond_with_frames<
+    F: Future<Output = Result<BackupContents, FullBackupError>> + Send + 'static,
+>(
     call: &RequestContext,
     work: impl FnOnce(FrameSender) -> F,
 ) -> Result<Reply, ApiError> {
@@ -58,7 +58,7 @@ fn respond_with_frames<F: Future<Output = Outcome<BackupContents>> + Send + 'sta
         let last = tokio::select! {
             () = stop.cancelled() => return,
             () = sender.closed() => return,
-            result = work => result.map_or_else(BackupFrame::Failed, BackupFrame::Done),
+            result = work => result.map_or_else(|error| BackupFrame::Failed(error.to_string()), BackupFrame::Done),
         };
         let _disconnected = sender.send(last).await;
     });

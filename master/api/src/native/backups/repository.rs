@@ -8,8 +8,9 @@ use crate::transport::reply::Reply;
 use axum::body::Body;
 use bramble_core::command::Rejection;
 use bramble_core::model::Repository;
+use bramble_master::backup::FullBackupError;
 use bramble_master::backup::offsite;
-use bramble_master::leader::{Directory, DirectorySource, Leader, Outcome};
+use bramble_master::leader::{Directory, DirectorySource, Leader};
 use bramble_master::propose::ProposeError;
 use bramble_protocol::backup::{BackupContents, BackupFrame, RepositoryRequest};
 use bramble_protocol::native::BackupSchedulePatch;
@@ -43,8 +44,8 @@ async fn serve(
     repository: &Repository,
     request: RepositoryRequest,
     frames: &FrameSender,
-) -> Outcome<()> {
-    let describe = |error: ApiError| error.message();
+) -> Result<(), FullBackupError> {
+    let describe = |error: ApiError| FullBackupError::Rejected(error.message());
     match request {
         RepositoryRequest::List => {
             send_json(frames, offsite::list(leader, repository).await?).await
@@ -63,7 +64,7 @@ async fn serve(
             let directory = Directory { agent_id, source: DirectorySource::Volume(id.clone()) };
             let snapshot =
                 offsite::restore_directory(leader, repository, &item, &directory).await?;
-            let snapshot = snapshot.ok_or("the node stored nothing")?.id;
+            let snapshot = snapshot.ok_or(FullBackupError::NoSnapshot)?.id;
             send_json(frames, volumes::begin_rollback(call, &id, snapshot).await.map_err(describe)?)
                 .await
         }
@@ -81,8 +82,6 @@ async fn serve(
     }
 }
 
-async fn send_json(frames: &FrameSender, value: impl Serialize) -> Outcome<()> {
-    frames
-        .send(BackupFrame::Data(serde_json::to_vec(&value).map_err(|error| error.to_string())?))
-        .await
+async fn send_json(frames: &FrameSender, value: impl Serialize) -> Result<(), FullBackupError> {
+    frames.send(BackupFrame::Data(serde_json::to_vec(&value)?)).await
 }

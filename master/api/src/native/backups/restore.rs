@@ -12,6 +12,7 @@ use bramble_core::backup::{RestorePlan, RestoreRequest, plan_restore};
 use bramble_core::command::{BackupChange, Command, RestoredRecord};
 use bramble_core::model::{HostDirectory, NodeRole, RestoreRecord, State};
 use bramble_io::backup::BACKUP_BYTES_MAX;
+use bramble_master::backup::FullBackupError;
 use bramble_master::backup::{SavedCluster, loaded_images};
 use bramble_master::leader::Leader;
 use bramble_protocol::backup::{BackupContents, ItemKind, backup_id};
@@ -34,10 +35,9 @@ pub(crate) async fn restore(call: &RequestContext, body: Body) -> Result<Reply, 
     let leader = leader(call)?;
     let limit = usize::try_from(BACKUP_BYTES_MAX).unwrap_or(usize::MAX);
     let file = body::read_within(&call.headers, body, limit).await?;
-    let saved = tokio::task::spawn_blocking(move || SavedCluster::decode(&file))
-        .await
-        .map_err(|error| error.to_string());
-    let saved = saved.and_then(|decoded| decoded).map_err(ApiError::Argument)?;
+    let decoded = tokio::task::spawn_blocking(move || SavedCluster::decode(&file)).await;
+    let saved = decoded.map_err(FullBackupError::from).flatten();
+    let saved = saved.map_err(|error| ApiError::Argument(error.to_string()))?;
     let request = request(call, &saved)?;
     wait_for_first_agent(call).await;
     let current = leader.store.read(State::clone);
@@ -144,7 +144,7 @@ async fn commit(
     secrets: BTreeMap<String, Secret>,
 ) -> Result<(), ApiError> {
     let RestorePlan { nodes, mut records, .. } = plan;
-    let images = loaded_images(leader).await.map_err(ApiError::Volume)?;
+    let images = loaded_images(leader).await?;
     for record in &mut records {
         // An image whose manifest was not saved has another digest now.
         if let RestoredRecord::Image(name, image) = record {

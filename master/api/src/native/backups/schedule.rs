@@ -276,7 +276,8 @@ fn patched(
     for directory in patch.host_directories.iter().flatten() {
         agents::find(state, &directory.node)?;
     }
-    offsite::job(state, &settings.repository).map_err(ApiError::Argument)?;
+    offsite::job(state, &settings.repository)
+        .map_err(|error| ApiError::Argument(error.to_string()))?;
     Ok(settings)
 }
 

@@ -6,6 +6,7 @@ use super::{commit, find, invalid, parse, respond, view_of, wait_for_first_agent
 use crate::authorization::permit_name;
 use crate::call::RequestContext;
 use crate::error::ApiError;
+use crate::failures::volume_failure;
 use crate::native::{open, stream_permit};
 use crate::transport::reply::{self, Reply};
 use axum::body::Body;
@@ -46,7 +47,7 @@ pub(crate) async fn upload(
     archive: impl Stream<Item = Result<Bytes, ApiError>>,
 ) -> Result<Option<Snapshot>, ApiError> {
     send_archive(&mut stream, archive).await?;
-    stream.outcome().await.map_err(ApiError::Volume)
+    stream.outcome().await.map_err(volume_failure)
 }
 
 /// Returns false if the node has stopped reading. Its outcome then has the reason.
@@ -186,9 +187,9 @@ impl<'a> Target<'a> {
             &snapshot.map_or_else(|| self.working_owner(), |snapshot| self.holder(snapshot))?;
         let permit = stream_permit(&self.call.shared)?;
         let mut source = self.open(node, VolumeRequest::Export { snapshot }).await?;
-        let first = source.next_chunk().await.map_err(ApiError::Volume)?.map(Bytes::from);
+        let first = source.next_chunk().await.map_err(volume_failure)?.map(Bytes::from);
         let rest = stream::try_unfold((source, permit), |(mut source, permit)| async move {
-            let chunk = source.next_chunk().await.map_err(ApiError::Volume)?;
+            let chunk = source.next_chunk().await.map_err(volume_failure)?;
             Ok(chunk.map(|chunk| (chunk.into(), (source, permit))))
         });
         Ok(stream::iter(first.map(Ok)).chain(rest))
@@ -270,10 +271,10 @@ pub(crate) async fn update_files(
             .await?;
     let mut pause = None;
     if is_sent && call.query.flag("pause", true) {
-        pause = Some(leader.pause(&target.id).await.map_err(ApiError::Volume)?);
+        pause = Some(leader.pause(&target.id).await?);
     }
     let _stopped = end_data(&mut stream.send).await;
-    stream.outcome().await.map_err(ApiError::Volume)?;
+    stream.outcome().await.map_err(volume_failure)?;
     if let Some(pause) = pause {
         pause.end().await;
     }
@@ -305,7 +306,7 @@ pub(crate) async fn take_snapshot(call: &RequestContext, name: &str) -> Result<R
     let snapshot = stream
         .outcome()
         .await
-        .map_err(ApiError::Volume)?
+        .map_err(volume_failure)?
         .map(|snapshot| snapshot_view(snapshot, vec![host]));
     Ok(reply::json(StatusCode::CREATED, &snapshot))
 }
@@ -324,6 +325,6 @@ pub(crate) async fn remove_snapshot(
         .await?
         .outcome()
         .await
-        .map_err(ApiError::Volume)?;
+        .map_err(volume_failure)?;
     respond(call, StatusCode::OK, &target.id)
 }

@@ -6,6 +6,7 @@ use super::data::rejected;
 use crate::authorization::permit;
 use crate::call::RequestContext;
 use crate::error::ApiError;
+use crate::failures::volume_failure;
 use crate::native::open;
 use bramble_core::command::{Command, VolumeChange};
 use bramble_core::model::{AgentId, VolumeFormat, VolumeId, VolumeRecord, loop_file_bytes};
@@ -48,7 +49,7 @@ pub(super) async fn commit_with_size(
             let grown = async {
                 let mut stream =
                     open(api, node, StreamRequest::Volume { id: id.clone(), request }).await?;
-                stream.outcome().await.map_err(ApiError::Volume)
+                stream.outcome().await.map_err(volume_failure)
             };
             grown.await.map_err(|error| failed((node.clone(), error.message())))?;
         }

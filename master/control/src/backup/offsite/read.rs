@@ -2,7 +2,8 @@
 
 use super::session::Session;
 use super::{COMPLETE, ID_TAG};
-use crate::leader::{Directory, Leader, Outcome};
+use crate::backup::FullBackupError;
+use crate::leader::{Directory, Leader};
 use bramble_core::model::{Repository, Snapshot};
 use bramble_protocol::backup::{BackupItem, StoredBackup};
 use serde::Deserialize;
@@ -33,23 +34,29 @@ impl ResticSnapshot {
     }
 }
 
-pub(super) async fn check_access(session: &Session) -> Outcome<()> {
+pub(super) async fn check_access(session: &Session) -> Result<(), FullBackupError> {
     let opened = session.run(&["cat", "config", "--no-lock"], OPEN_TIMEOUT).await;
-    opened.map(drop).map_err(|error| format!("cannot open the repository: {error}"))
+    opened.map(drop).map_err(|error| error.context("cannot open the repository"))
 }
 
-pub(super) async fn snapshots(session: &Session, filter: &[&str]) -> Outcome<Vec<ResticSnapshot>> {
+pub(super) async fn snapshots(
+    session: &Session,
+    filter: &[&str],
+) -> Result<Vec<ResticSnapshot>, FullBackupError> {
     let output = session
         .run(&[&["snapshots", "--json", "--no-lock"], filter].concat(), LIST_TIMEOUT)
         .await?;
     let parsed: Result<Option<_>, _> = serde_json::from_slice(&output);
-    parsed
-        .map(Option::unwrap_or_default)
-        .map_err(|error| format!("unexpected output of restic snapshots: {error}"))
+    parsed.map(Option::unwrap_or_default).map_err(|error| {
+        FullBackupError::Json(error).context("unexpected output of restic snapshots")
+    })
 }
 
 /// Returns the complete backups of all clusters, oldest first.
-pub async fn list(leader: &Leader, repository: &Repository) -> Outcome<Vec<StoredBackup>> {
+pub async fn list(
+    leader: &Leader,
+    repository: &Repository,
+) -> Result<Vec<StoredBackup>, FullBackupError> {
     let session = Session::start(leader, repository).await?;
     let found = async {
         check_access(&session).await?;
@@ -70,18 +77,18 @@ pub async fn list(leader: &Leader, repository: &Repository) -> Outcome<Vec<Store
 }
 
 /// Passes the content of a file in a snapshot to `write`.
-pub async fn read_file<F: Future<Output = Outcome<()>>>(
+pub async fn read_file<F: Future<Output = Result<(), FullBackupError>>>(
     leader: &Leader,
     repository: &Repository,
     (snapshot, path): (&str, &str),
     write: impl Fn(Vec<u8>) -> F,
-) -> Outcome<()> {
+) -> Result<(), FullBackupError> {
     let session = Session::start(leader, repository).await?;
     let reading = async {
         let (_input, mut output) =
             session.spawn(&["dump", "--no-lock", "--", snapshot, path]).await?;
         while let Some(bytes) =
-            output.next().await.map_err(|error| format!("restic dump failed: {error}"))?
+            output.next().await.map_err(|error| error.context("restic dump failed"))?
         {
             write(bytes).await?;
         }
@@ -98,13 +105,11 @@ pub async fn restore_directory(
     repository: &Repository,
     item: &BackupItem,
     directory: &Directory,
-) -> Outcome<Option<Snapshot>> {
-    let snapshot = item.snapshot.as_deref().ok_or("the item has no snapshot")?;
+) -> Result<Option<Snapshot>, FullBackupError> {
+    let snapshot = item.snapshot.as_deref().ok_or(FullBackupError::NoSnapshot)?;
     let (here, needed) = (leader.agent_name(&directory.agent_id), repository.node.as_ref());
     if let Some(needed) = needed.filter(|needed| **needed != here) {
-        return Err(format!(
-            "the repository is a directory on {needed}, which {here} cannot read. Move the volume to {needed} first"
-        ));
+        return Err(FullBackupError::RepositoryElsewhere { holder: needed.clone(), node: here });
     }
     let arguments = ["restore", "--no-lock", "--quiet", "--target", "/", "--", snapshot];
     let restore = async |session: &Session| session.run(&arguments, DATA_TIMEOUT).await;

@@ -4,10 +4,11 @@ use super::read::{DATA_TIMEOUT, OPEN_TIMEOUT, check_access, snapshots};
 use super::session::Session;
 use super::{BackupSecret, COMPLETE, ID_TAG};
 use crate::backup::BackupSource;
+use crate::backup::FullBackupError;
 use crate::backup::exec::{Input, Output};
 use crate::backup::full::{Destination, FullBackup};
 use crate::leader::backup_activity::ActivityGuard;
-use crate::leader::{Directory, Leader, Outcome};
+use crate::leader::{Directory, Leader};
 use crate::streams::AgentStream;
 use crate::vault::Vault;
 use bramble_core::backup::{CopyMethod, plan_backup};
@@ -72,19 +73,17 @@ pub async fn take_backup(
     activity: &ActivityGuard<'_>,
     schedule: &BackupSchedule,
     started_at: Time,
-) -> Outcome<(Vec<VolumeId>, Option<String>)> {
+) -> Result<(Vec<VolumeId>, Option<String>), FullBackupError> {
     let settings = &schedule.settings;
     let (plan, passphrase, cluster) = leader.store.read(|state| {
-        let passphrase = vault
-            .open(state, &BackupSecret::Passphrase.name())
-            .map_err(|error| error.to_string())?;
-        let passphrase =
-            passphrase.ok_or("there is no passphrase. Set one with `bramble backups schedule`")?;
+        let passphrase = vault.open(state, &BackupSecret::Passphrase.name())?;
+        let passphrase = passphrase.ok_or(FullBackupError::NoPassphrase)?;
         let cluster = state.cluster.as_ref().map(|cluster| cluster.id.clone()).unwrap_or_default();
-        Ok::<_, String>((plan_backup(state, &settings.options)?, passphrase, cluster))
+        let plan = plan_backup(state, &settings.options).map_err(FullBackupError::Rejected)?;
+        Ok::<_, FullBackupError>((plan, passphrase, cluster))
     })?;
     let source = source.clone();
-    let state = blocking(move || source().map_err(|error| error.to_string())).await?;
+    let state = blocking(move || Ok(source()?)).await?;
     // Retention is per host, so clusters that share a repository leave each other's backups alone.
     let (host, tag) = (format!("bramble-{cluster}"), format!("{ID_TAG}{}", backup_id(started_at)));
     let arguments = ["backup", "--json", "--host", &host, "--tag", &tag].map(str::to_string).into();
@@ -127,24 +126,30 @@ pub async fn take_backup(
 }
 
 async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Outcome<T> + Send + 'static,
-) -> Outcome<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
+    work: impl FnOnce() -> Result<T, FullBackupError> + Send + 'static,
+) -> Result<T, FullBackupError> {
+    tokio::task::spawn_blocking(work).await?
 }
 
-fn seal(state: &[u8], contents: BackupContents, passphrase: &Secret) -> Outcome<Vec<u8>> {
+fn seal(
+    state: &[u8],
+    contents: BackupContents,
+    passphrase: &Secret,
+) -> Result<Vec<u8>, FullBackupError> {
     let sealed = file::open(state, None)
         .and_then(|backup| file::write(&file::Backup { contents: Some(contents), ..backup }))
         .and_then(|plaintext| file::seal(&plaintext, passphrase));
-    sealed.map_err(|error| error.to_string())
+    Ok(sealed?)
 }
 
-async fn open_repository(session: &Session, may_create: bool) -> Outcome<()> {
+async fn open_repository(session: &Session, may_create: bool) -> Result<(), FullBackupError> {
     match check_access(session).await {
         // The first error explains more, such as a wrong password for a repository that exists.
-        Err(error) if may_create && !error.contains("no result after") => {
+        Err(error) if may_create && !error.is_retryable() => {
             let created = session.run(&["init"], OPEN_TIMEOUT).await;
-            created.map(drop).map_err(|other| if other.contains("already") { error } else { other })
+            created
+                .map(drop)
+                .map_err(|other| if is_already_initialized(&other) { error } else { other })
         }
         Err(error) => Err(error),
         // Removes only the locks of processes that have been gone for half an hour.
@@ -152,9 +157,15 @@ async fn open_repository(session: &Session, may_create: bool) -> Outcome<()> {
     }
 }
 
+/// `restic init` has no exit code for this.
+fn is_already_initialized(error: &FullBackupError) -> bool {
+    let FullBackupError::Exited { stderr, .. } = error.root_cause() else { return false };
+    stderr.0.iter().any(|line| line.contains("already"))
+}
+
 /// Lets restic's policy choose among the complete backups, and then removes all snapshots that belong
 /// to none of those that remain.
-async fn expire(session: &Session, host: &str, keep: Retention) -> Outcome<()> {
+async fn expire(session: &Session, host: &str, keep: Retention) -> Result<(), FullBackupError> {
     let [daily, weekly, monthly] =
         [keep.daily, keep.weekly, keep.monthly].map(|count| count.to_string());
     let mut policy = vec![
@@ -196,13 +207,13 @@ async fn expire(session: &Session, host: &str, keep: Retention) -> Outcome<()> {
 }
 
 /// Reads the output of `restic backup` to its end. In a live copy, files may vanish.
-async fn summary(mut output: Output, is_live: bool) -> Outcome<Summary> {
+async fn summary(mut output: Output, is_live: bool) -> Result<Summary, FullBackupError> {
     let (mut tail, mut progress, mut deadline) = (Vec::new(), None, Instant::now() + STALL_TIMEOUT);
     let finished = loop {
         match tokio::time::timeout_at(deadline, output.next()).await {
             Ok(Ok(Some(bytes))) => tail.extend(bytes),
             Ok(end) => break end.map(drop),
-            Err(_) => break Err(output.describe("no progress for 30 minutes")),
+            Err(_) => break Err(FullBackupError::Stalled { stderr: output.last_lines() }),
         }
         tail.drain(..tail.len().saturating_sub(SUMMARY_BYTES_MAX));
         if let Some(status) =
@@ -216,13 +227,11 @@ async fn summary(mut output: Output, is_live: bool) -> Outcome<Summary> {
         about_files.all(|line| line.contains("no such file") || line.contains(r#""Err":2}"#))
     };
     match finished {
-        Err(_)
-            if is_live
-                && output.exit_code() == Some(EXIT_INCOMPLETE)
-                && output.all_errors().is_some_and(has_only_vanished) => {}
-        finished => finished.map_err(|error| format!("restic backup failed: {error}"))?,
+        Err(FullBackupError::Exited { code: EXIT_INCOMPLETE, .. })
+            if is_live && output.all_errors().is_some_and(has_only_vanished) => {}
+        finished => finished.map_err(|error| error.context("restic backup failed"))?,
     }
-    last_record(&tail).ok_or_else(|| "restic backup printed no summary".into())
+    last_record(&tail).ok_or(FullBackupError::NoSummary)
 }
 
 fn last_record<T: DeserializeOwned>(lines: &[u8]) -> Option<T> {
@@ -230,7 +239,7 @@ fn last_record<T: DeserializeOwned>(lines: &[u8]) -> Option<T> {
 }
 
 impl ResticDestination<'_> {
-    async fn session(&mut self) -> Outcome<&Session> {
+    async fn session(&mut self) -> Result<&Session, FullBackupError> {
         let session = match self.session.take() {
             Some(session) => session,
             None => Session::start(self.leader, self.repository).await?,
@@ -252,7 +261,7 @@ impl ResticDestination<'_> {
             .collect()
     }
 
-    async fn save_state(&mut self, state: &[u8]) -> Outcome<()> {
+    async fn save_state(&mut self, state: &[u8]) -> Result<(), FullBackupError> {
         let mut arguments =
             self.arguments(&["--tag", COMPLETE, "--stdin", "--stdin-filename", STATE_FILE]);
         arguments.insert(0, state.len().to_string());
@@ -287,7 +296,7 @@ fn path_of(item: &BackupItem) -> String {
     }
 }
 
-async fn feed(archive: &mut AgentStream, input: &mut Input) -> Outcome<()> {
+async fn feed(archive: &mut AgentStream, input: &mut Input) -> Result<(), FullBackupError> {
     while let Some(chunk) = archive.next_chunk().await? {
         if !input.write(&chunk).await {
             break;
@@ -298,11 +307,15 @@ async fn feed(archive: &mut AgentStream, input: &mut Input) -> Outcome<()> {
 }
 
 impl Destination for ResticDestination<'_> {
-    async fn progress(&mut self, _step: &str) -> Outcome<()> {
+    async fn progress(&mut self, _step: &str) -> Result<(), FullBackupError> {
         Ok(())
     }
 
-    async fn save_archive(&mut self, item: BackupItem, mut archive: AgentStream) -> Outcome<()> {
+    async fn save_archive(
+        &mut self,
+        item: BackupItem,
+        mut archive: AgentStream,
+    ) -> Result<(), FullBackupError> {
         // restic before 0.17 cannot save standard input in a subdirectory.
         let name =
             format!("{}.tar", path_of(&item).trim_start_matches("/backup/").replace('/', "_"));
@@ -314,7 +327,11 @@ impl Destination for ResticDestination<'_> {
         Ok(())
     }
 
-    async fn save_directory(&mut self, item: BackupItem, directory: &Directory) -> Outcome<()> {
+    async fn save_directory(
+        &mut self,
+        item: BackupItem,
+        directory: &Directory,
+    ) -> Result<(), FullBackupError> {
         // A task on another node cannot reach a local repository.
         if self.repository.node.as_ref().is_some_and(|node| *node != item.node) {
             let archive = self

@@ -1,8 +1,10 @@
 //! A task in which restic commands run.
 
 use super::BackupSecret;
+use crate::backup::FullBackupError;
 use crate::backup::exec::{Input, Output, exec};
-use crate::leader::{Directory, Leader, Outcome};
+use crate::leader::{Directory, Leader};
+use crate::streams::StreamError;
 use bramble_core::command::Command;
 use bramble_core::event::Event;
 use bramble_core::model::{
@@ -47,7 +49,7 @@ pub(super) struct Session {
 ///
 /// # Errors
 /// The settings do not make a valid definition.
-pub fn job(state: &State, repository: &Repository) -> Outcome<Job> {
+pub fn job(state: &State, repository: &Repository) -> Result<Job, FullBackupError> {
     job_with(state, repository, "restic snapshots", None, None)
 }
 
@@ -57,7 +59,7 @@ fn job_with(
     script: &str,
     node: Option<&str>,
     mount: Option<Mount<'_>>,
-) -> Outcome<Job> {
+) -> Result<Job, FullBackupError> {
     let (mut secrets, mut env, mut volumes) = (Map::new(), Map::new(), Vec::new());
     let prefix = BackupSecret::Variable("").name();
     for (name, variable) in
@@ -100,11 +102,10 @@ fn job_with(
     });
     let (mut app, errors) = checked(&definition, state.now);
     if let Some(error) = errors.first() {
-        return Err(format!(
-            "restic's task is not valid at {}: {}",
-            error.path,
-            error.errors.join(", ")
-        ));
+        return Err(FullBackupError::InvalidTask {
+            path: error.path.clone(),
+            errors: error.errors.clone(),
+        });
     }
     // A volume can be on an agent that offers its resources only to certain roles.
     let roles = state.agents.keys().flat_map(|agent_id| state.roles_of(agent_id));
@@ -129,20 +130,19 @@ fn job_with(
 }
 
 /// Kills the sessions of an earlier leader.
-pub async fn stop_runs(leader: &Leader) -> Outcome<()> {
+pub async fn stop_runs(leader: &Leader) -> Result<(), FullBackupError> {
     let name = JobName::new(BACKUP_JOB);
     let ids: Vec<InstanceId> =
         leader.store.read(|state| state.runs_of(&name).iter().map(|run| run.id.clone()).collect());
-    if ids.is_empty() {
-        Ok(())
-    } else {
-        leader.commit(Command::StopRuns { ids, overdue: false }).await.map(drop)
+    if !ids.is_empty() {
+        leader.commit(Command::StopRuns { ids, overdue: false }).await?;
     }
+    Ok(())
 }
 
 impl Session {
     /// Starts a session on any node that reaches the repository.
-    pub async fn start(leader: &Leader, repository: &Repository) -> Outcome<Self> {
+    pub async fn start(leader: &Leader, repository: &Repository) -> Result<Self, FullBackupError> {
         Self::start_with(leader, repository, None, None).await
     }
 
@@ -152,11 +152,13 @@ impl Session {
         leader: &Leader,
         repository: &Repository,
         (directory, path, writable): (&Directory, &str, bool),
-        work: impl AsyncFnOnce(&Session) -> Outcome<T>,
-    ) -> Outcome<(T, Option<Snapshot>)> {
+        work: impl AsyncFnOnce(&Session) -> Result<T, FullBackupError>,
+    ) -> Result<(T, Option<Snapshot>), FullBackupError> {
         let mut loan = leader.open_directory(directory, VolumeRequest::Lend { writable }).await?;
-        let host_path: Option<Outcome<String>> = read_frame(&mut loan.receive).await.ok().flatten();
-        let host_path = host_path.ok_or("the connection to the node was lost")??;
+        let host_path: Option<Result<String, String>> =
+            read_frame(&mut loan.receive).await.ok().flatten();
+        let host_path =
+            host_path.ok_or(StreamError::ConnectionLost)?.map_err(StreamError::Failed)?;
         let (node, mount) = (
             leader.agent_name(&directory.agent_id),
             Mount { host_path: &host_path, path, writable },
@@ -175,11 +177,11 @@ impl Session {
         repository: &Repository,
         node: Option<&str>,
         mount: Option<Mount<'_>>,
-    ) -> Outcome<Self> {
+    ) -> Result<Self, FullBackupError> {
         let name = JobName::new(BACKUP_JOB);
         let (stored, own) = leader.store.read(|state| {
             let own = job_with(state, repository, IDLE, node, mount)?;
-            Ok::<_, String>((job(state, repository)?, own))
+            Ok::<_, FullBackupError>((job(state, repository)?, own))
         })?;
         let (next, left, counts) = (None, None, RunCounts::default());
         leader.commit(Command::PutJob { job: Box::new(stored), next, left, counts }).await?;
@@ -189,19 +191,18 @@ impl Session {
             Event::RunAdded { instance_id, .. } => Some(instance_id),
             _ => None,
         });
-        let mut session = Self {
-            leader: leader.clone(),
-            run: run.ok_or("restic's task was not created")?,
-            task: None,
-        };
+        let mut session =
+            Self { leader: leader.clone(), run: run.ok_or(FullBackupError::NoTask)?, task: None };
         let run = &session.run;
         let is_placed = |state: &State| {
             state.instances.get(run).is_none_or(|run| run.task.is_some()).then_some(())
         };
         leader.store.wait_for(SCHEDULING_TIMEOUT, is_placed).await.ok_or_else(|| {
-            let (place, mib) = (node.or(repository.node.as_deref()).unwrap_or("the cluster"), repository.memory_mib);
-            let setting = if repository.node.is_some() { ", and allow-host-volumes for its repository" } else { "" };
-            format!("{place} cannot run restic, which needs 0.1 CPUs and {mib} MiB on a node that is not drained{setting}")
+            FullBackupError::Unschedulable {
+                place: node.or(repository.node.as_deref()).unwrap_or("the cluster").into(),
+                memory_mib: repository.memory_mib,
+                is_local: repository.node.is_some(),
+            }
         })?;
         let started = leader.store.wait_for(START_TIMEOUT, |state| {
             let Some(instance) = state.instances.get(run) else {
@@ -217,25 +218,34 @@ impl Session {
             Some(Ok((task.agent_id.clone(), task.id.clone())))
         });
         let started = started.await.unwrap_or_else(|| Err("timed out".into()));
-        session.task = Some(
-            started.map_err(|error| format!("failed to start {}: {error}", repository.image))?,
-        );
+        session.task = Some(started.map_err(|reason| FullBackupError::NotStarted {
+            image: repository.image.clone(),
+            reason,
+        })?);
         Ok(session)
     }
 
     /// Starts a shell script with positional parameters.
-    pub async fn spawn_script(&self, script: &str, arguments: &[&str]) -> Outcome<(Input, Output)> {
-        let (agent_id, task_id) = self.task.as_ref().ok_or("restic's task is not running")?;
+    pub async fn spawn_script(
+        &self,
+        script: &str,
+        arguments: &[&str],
+    ) -> Result<(Input, Output), FullBackupError> {
+        let (agent_id, task_id) = self.task.as_ref().ok_or(FullBackupError::NoTask)?;
         let command = ["/bin/sh", "-c", script, "sh"].into_iter().chain(arguments.iter().copied());
         exec(&self.leader, agent_id, task_id, command.map(str::to_string).collect()).await
     }
 
-    pub async fn spawn(&self, arguments: &[&str]) -> Outcome<(Input, Output)> {
+    pub async fn spawn(&self, arguments: &[&str]) -> Result<(Input, Output), FullBackupError> {
         self.spawn_script(r#"exec restic "$@""#, arguments).await
     }
 
     /// Runs restic, and returns its output. restic retries an unreachable server for many minutes.
-    pub async fn run(&self, arguments: &[&str], timeout: Duration) -> Outcome<Vec<u8>> {
+    pub async fn run(
+        &self,
+        arguments: &[&str],
+        timeout: Duration,
+    ) -> Result<Vec<u8>, FullBackupError> {
         let (mut input, mut output) = self.spawn(arguments).await?;
         input.close().await;
         let mut all = Vec::new();
@@ -243,17 +253,17 @@ impl Session {
             while let Some(bytes) = output.next().await? {
                 all.extend(bytes);
                 if all.len() > OUTPUT_BYTES_MAX {
-                    return Err("its output is too long".to_string());
+                    return Err(FullBackupError::OutputTooLong);
                 }
             }
             Ok(())
         };
         let finished = tokio::time::timeout(timeout, reading).await;
         let finished = finished.unwrap_or_else(|_| {
-            Err(output.describe(&format!("no result after {} s", timeout.as_secs())))
+            Err(FullBackupError::TimedOut { timeout, stderr: output.last_lines() })
         });
         finished.map_err(|error| {
-            format!("restic {} failed: {error}", arguments.first().unwrap_or(&""))
+            error.context(format!("restic {} failed", arguments.first().unwrap_or(&"")))
         })?;
         Ok(all)
     }

@@ -1,0 +1,123 @@
+//! The failures of full backups and their restores. Users read them in alerts and in the last frame of a response, so
+//! each message includes its cause.
+
+use super::BackupError;
+use crate::leader::LeaderError;
+use crate::streams::StreamError;
+use crate::vault::VaultError;
+use bramble_io::backup::FileError;
+use std::fmt;
+use std::time::Duration;
+use thiserror::Error;
+
+#[derive(Debug, Error)]
+pub enum FullBackupError {
+    #[error("{step}: {cause}")]
+    Context { step: String, cause: Box<FullBackupError> },
+    #[error(transparent)]
+    Leader(#[from] LeaderError),
+    #[error(transparent)]
+    State(#[from] BackupError),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Vault(#[from] VaultError),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Interrupted(#[from] tokio::task::JoinError),
+    /// The options or the request do not fit the cluster.
+    #[error("{0}")]
+    Rejected(String),
+    #[error("another backup is running. Try again when it has finished")]
+    Busy,
+    #[error("the client has stopped reading")]
+    ClientStalled,
+    #[error("there is no passphrase. Set one with `bramble backups schedule`")]
+    NoPassphrase,
+    #[error("this backup has only the state. Restore it with `bramble restore FILE` on a node")]
+    OnlyState,
+    #[error("no connected node has the image {image}. Start {}, or load it again", nodes.join(" or "))]
+    ImageUnavailable { image: String, nodes: Vec<String> },
+    #[error("its node is unreachable, or the pause was cancelled")]
+    PauseCancelled,
+    #[error("a task or job run still uses it after 15 minutes")]
+    StillInUse,
+    #[error("{apps} started again during the copy")]
+    Resumed { apps: String },
+    #[error("exit code {code}{stderr}")]
+    Exited { code: i32, stderr: LastLines },
+    #[error("the task or its node has stopped{stderr}")]
+    TaskStopped { stderr: LastLines },
+    #[error("no result after {} s{stderr}", timeout.as_secs())]
+    TimedOut { timeout: Duration, stderr: LastLines },
+    #[error("no progress for 30 minutes{stderr}")]
+    Stalled { stderr: LastLines },
+    #[error("its output is too long")]
+    OutputTooLong,
+    #[error("restic backup printed no summary")]
+    NoSummary,
+    #[error("the item has no snapshot")]
+    NoSnapshot,
+    #[error("restic's task is not valid at {path}: {}", errors.join(", "))]
+    InvalidTask { path: String, errors: Vec<String> },
+    #[error("{place} cannot run restic, which needs 0.1 CPUs and {memory_mib} MiB on a node that is not drained{}",
+    if *is_local { ", and allow-host-volumes for its repository" } else { "" })]
+    Unschedulable { place: String, memory_mib: u32, is_local: bool },
+    #[error("failed to start {image}: {reason}")]
+    NotStarted { image: String, reason: String },
+    #[error("restic's task is not running")]
+    NoTask,
+    #[error(
+        "the repository is a directory on {holder}, which {node} cannot read. Move the volume to {holder} first"
+    )]
+    RepositoryElsewhere { holder: String, node: String },
+}
+
+/// The end of a command's error output.
+#[derive(Debug, Default)]
+pub struct LastLines(pub Vec<String>);
+
+impl fmt::Display for LastLines {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.is_empty() { Ok(()) } else { write!(formatter, ": {}", self.0.join("; ")) }
+    }
+}
+
+impl From<StreamError> for FullBackupError {
+    fn from(error: StreamError) -> Self {
+        Self::Leader(error.into())
+    }
+}
+
+impl FullBackupError {
+    #[must_use]
+    pub fn context(self, step: impl Into<String>) -> Self {
+        Self::Context { step: step.into(), cause: Box::new(self) }
+    }
+
+    /// Returns the error without its context.
+    pub fn root_cause(&self) -> &Self {
+        match self {
+            Self::Context { cause, .. } => cause.root_cause(),
+            other => other,
+        }
+    }
+
+    /// Whether the same request can succeed later, without a change by the user.
+    pub fn is_retryable(&self) -> bool {
+        match self.root_cause() {
+            Self::Leader(error) => error.is_retryable(),
+            other => matches!(
+                other,
+                Self::Busy
+                    | Self::PauseCancelled
+                    | Self::Resumed { .. }
+                    | Self::TaskStopped { .. }
+                    | Self::TimedOut { .. }
+                    | Self::Stalled { .. }
+                    | Self::State(BackupError::DataKeyChanged)
+            ),
+        }
+    }
+}
