@@ -15,6 +15,7 @@ use bramble_master::clock::WallClock;
 use bramble_master::consensus::{self, ConsensusConfig};
 use bramble_master::membership::bootstrap::identity_dir;
 use bramble_net::{Identity, cluster_id_of};
+use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use http::StatusCode;
 use serde_json::json;
@@ -193,12 +194,12 @@ async fn lock_leaderless_master(
     };
     let client = Client::new(target);
     // With a wrong --run-dir, the socket belongs to another node.
-    if client.get("/v1/bramble/node").await?["id"] != local_id.as_str() {
+    if client.get(op::GetLocalNode::new()).await?["id"] != local_id.as_str() {
         return Ok((claimed?, false));
     }
     let started_at = Instant::now();
     loop {
-        let status = match client.get("/v1/bramble/status").await {
+        let status = match client.get(op::GetStatus::new()).await {
             // A master that has lost its log cannot serve the cluster status.
             Err(error) if error.status() == Some(StatusCode::SERVICE_UNAVAILABLE) => json!({}),
             status => status?,

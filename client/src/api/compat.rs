@@ -4,6 +4,7 @@ use super::Client;
 use bramble_core::alerts::{AlertSubject, vitals_alerts};
 use bramble_core::model::{AgentId, ExitReason, Occurrence, TIME_LIMIT_MESSAGE, Vitals};
 use bramble_protocol::native::{AlertView, HardwareView, HostCertificate, RunView, Status};
+use bramble_protocol::operations as op;
 
 /// Adds the alerts that a leader before 0.3 left to `doctor`.
 pub async fn complete_alerts(client: &Client, status: &mut Status) {
@@ -17,7 +18,9 @@ pub async fn complete_alerts(client: &Client, status: &mut Status) {
         alerts.extend(vitals_alerts(&node, &vitals(hardware), &agent.occupied_ports));
     }
     // Listing certificates needs a role for the whole cluster.
-    if let Ok(Ok(list)) = client.certificates().await.map(|response| response.parse()) {
+    if let Ok(Ok(list)) =
+        client.call(op::ListCertificates::new()).await.map(|response| response.parse())
+    {
         alerts.extend(list.certificates.iter().filter_map(HostCertificate::alert));
     }
     for alert in alerts.iter().map(|alert| (alert.kind.name(), alert.subject.name())) {

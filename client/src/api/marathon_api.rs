@@ -4,52 +4,51 @@ use super::marathon::{
     App, AppEnvelope, AppList, Deployment, DeploymentResult, Group, Pod, PodStatus, TaskList,
     VersionList,
 };
+use super::native_api::{JSON, json_body};
 use super::response::{ApiResponse, ApiResult};
-use super::{Client, paths};
-use http::Method;
+use super::{Client, full_body};
+use bramble_protocol::operations as op;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 impl Client {
-    async fn marathon<T: DeserializeOwned + Default>(
+    /// Sends an operation whose response has Marathon's format.
+    pub async fn marathon<T: DeserializeOwned + Default>(
         &self,
-        method: Method,
-        path: &str,
+        route: impl Into<op::Route>,
         body: Option<&Value>,
     ) -> ApiResult<T> {
-        let (headers, json) = self.exchange(method, path, body).await?;
+        let body = body.map_or_else(|| full_body(&[]), json_body);
+        let (headers, json) = self.exchange(route.into(), JSON, body).await?;
         Ok(ApiResponse::lenient(headers, json))
     }
 
     pub async fn apps(&self) -> ApiResult<AppList> {
-        self.marathon(Method::GET, "/v2/apps", None).await
+        self.marathon(op::ListApps::new(), None).await
     }
 
     pub async fn apps_with_counts(&self) -> ApiResult<AppList> {
-        self.marathon(Method::GET, "/v2/apps?embed=apps.counts", None).await
+        self.marathon(op::ListApps::new().embed(&["apps.counts".into()]), None).await
     }
 
     pub async fn app(&self, id: &str) -> ApiResult<AppEnvelope> {
-        self.marathon(Method::GET, &paths::app(id), None).await
+        self.marathon(op::GetApp::new(id), None).await
     }
 
     pub async fn app_tasks(&self, id: &str) -> ApiResult<TaskList> {
-        let path = format!("{}/tasks", paths::app(id));
-        self.marathon(Method::GET, &path, None).await
+        self.marathon(op::ListAppTasks::new(id), None).await
     }
 
     pub async fn app_versions(&self, id: &str) -> ApiResult<VersionList> {
-        let path = format!("{}/versions", paths::app(id));
-        self.marathon(Method::GET, &path, None).await
+        self.marathon(op::ListAppVersions::new(id), None).await
     }
 
     pub async fn app_version(&self, id: &str, version: &str) -> ApiResult<App> {
-        let path = format!("{}/versions/{version}", paths::app(id));
-        self.marathon(Method::GET, &path, None).await
+        self.marathon(op::GetAppVersion::new(id, version), None).await
     }
 
     pub async fn create_app(&self, app: &Value) -> ApiResult<DeploymentResult> {
-        self.marathon(Method::POST, "/v2/apps", Some(app)).await
+        self.marathon(op::CreateApp::new(), Some(app)).await
     }
 
     /// Changes the fields in `update` and preserves all others.
@@ -59,8 +58,7 @@ impl Client {
         update: &Value,
         force: bool,
     ) -> ApiResult<DeploymentResult> {
-        let path = format!("{}?force={force}", paths::app(id));
-        self.marathon(Method::PUT, &path, Some(update)).await
+        self.marathon(op::PutApp::new(id).force(force), Some(update)).await
     }
 
     /// Replaces an app's definition. Fields that are not in `app` are removed.
@@ -70,99 +68,88 @@ impl Client {
         app: &Value,
         force: bool,
     ) -> ApiResult<DeploymentResult> {
-        let path = format!("{}?force={force}&partialUpdate=false", paths::app(id));
-        self.marathon(Method::PUT, &path, Some(app)).await
+        self.marathon(op::PutApp::new(id).force(force).partial_update(Some(false)), Some(app)).await
     }
 
     pub async fn replace_apps(&self, apps: &Value, force: bool) -> ApiResult<DeploymentResult> {
-        let path = format!("/v2/apps?force={force}&partialUpdate=false");
-        self.marathon(Method::PUT, &path, Some(apps)).await
+        self.marathon(op::PutApps::new().force(force).partial_update(Some(false)), Some(apps)).await
     }
 
     /// Like [`Client::update_app`], for an array of apps.
     pub async fn update_apps(&self, updates: &Value, force: bool) -> ApiResult<DeploymentResult> {
-        self.marathon(Method::PUT, &format!("/v2/apps?force={force}"), Some(updates)).await
+        self.marathon(op::PutApps::new().force(force), Some(updates)).await
     }
 
     pub async fn restart_app(&self, id: &str, force: bool) -> ApiResult<DeploymentResult> {
-        let path = format!("{}/restart?force={force}", paths::app(id));
-        self.marathon(Method::POST, &path, None).await
+        self.marathon(op::RestartApp::new(id).force(force), None).await
     }
 
     /// Removes an app, even during a deployment. `wipe` also deletes its volume data.
     pub async fn remove_app(&self, id: &str, wipe: bool) -> ApiResult<DeploymentResult> {
-        let path = format!("{}?force=true&wipe={wipe}", paths::app(id));
-        self.marathon(Method::DELETE, &path, None).await
+        self.marathon(op::RemoveApp::new(id).force(Some(true)).wipe(wipe), None).await
     }
 
     pub async fn group(&self, id: &str) -> ApiResult<Group> {
-        self.marathon(Method::GET, &paths::group(id), None).await
+        self.marathon(op::GetGroup::new(id), None).await
     }
 
     pub async fn replace_group(&self, group: &Value, force: bool) -> ApiResult<DeploymentResult> {
-        let path = format!("/v2/groups?force={force}&partialUpdate=false");
-        self.marathon(Method::PUT, &path, Some(group)).await
+        self.marathon(op::PutGroup::new("").force(force).partial_update(Some(false)), Some(group))
+            .await
     }
 
     /// Like [`Client::remove_app`], for a group and everything in it.
     pub async fn remove_group(&self, id: &str, wipe: bool) -> ApiResult<DeploymentResult> {
-        let path = format!("{}?force=true&wipe={wipe}", paths::group(id));
-        self.marathon(Method::DELETE, &path, None).await
+        self.marathon(op::RemoveGroup::new(id).force(true).wipe(wipe), None).await
     }
 
     pub async fn tasks(&self) -> ApiResult<TaskList> {
-        self.marathon(Method::GET, "/v2/tasks", None).await
+        self.marathon(op::ListTasks::new(), None).await
     }
 
     pub async fn pods(&self) -> ApiResult<Vec<Pod>> {
-        self.marathon(Method::GET, "/v2/pods", None).await
+        self.marathon(op::ListPods::new(), None).await
     }
 
     pub async fn pod(&self, id: &str) -> ApiResult<Pod> {
-        self.marathon(Method::GET, &paths::pod(id), None).await
+        self.marathon(op::GetPod::new(id), None).await
     }
 
     pub async fn pod_statuses(&self) -> ApiResult<Vec<PodStatus>> {
-        self.marathon(Method::GET, "/v2/pods/::status", None).await
+        self.marathon(op::ListPodStatuses::new(), None).await
     }
 
     pub async fn pod_status(&self, id: &str) -> ApiResult<PodStatus> {
-        let path = format!("{}::status", paths::pod(id));
-        self.marathon(Method::GET, &path, None).await
+        self.marathon(op::GetPodStatus::new(id), None).await
     }
 
     pub async fn pod_versions(&self, id: &str) -> ApiResult<Vec<String>> {
-        let path = format!("{}::versions", paths::pod(id));
-        self.marathon(Method::GET, &path, None).await
+        self.marathon(op::ListPodVersions::new(id), None).await
     }
 
     pub async fn pod_version(&self, id: &str, version: &str) -> ApiResult<Pod> {
-        let path = format!("{}::versions/{version}", paths::pod(id));
-        self.marathon(Method::GET, &path, None).await
+        self.marathon(op::GetPodVersion::new(id, version), None).await
     }
 
     pub async fn create_pod(&self, pod: &Value) -> ApiResult<Pod> {
-        self.marathon(Method::POST, "/v2/pods", Some(pod)).await
+        self.marathon(op::CreatePod::new(), Some(pod)).await
     }
 
     pub async fn replace_pod(&self, id: &str, pod: &Value, force: bool) -> ApiResult<Pod> {
-        let path = format!("{}?force={force}", paths::pod(id));
-        self.marathon(Method::PUT, &path, Some(pod)).await
+        self.marathon(op::PutPod::new(id).force(force), Some(pod)).await
     }
 
     /// Like [`Client::remove_app`], for a pod.
     pub async fn remove_pod(&self, id: &str, wipe: bool) -> ApiResult<Pod> {
-        let path = format!("{}?force=true&wipe={wipe}", paths::pod(id));
-        self.marathon(Method::DELETE, &path, None).await
+        self.marathon(op::RemovePod::new(id).force(true).wipe(wipe), None).await
     }
 
     pub async fn deployments(&self) -> ApiResult<Vec<Deployment>> {
-        self.marathon(Method::GET, "/v2/deployments", None).await
+        self.marathon(op::ListMarathonDeployments::new(), None).await
     }
 
     /// Cancels a deployment. Its changes are rolled back unless `force` is set.
     pub async fn cancel_deployment(&self, id: &str, force: bool) -> ApiResult<DeploymentResult> {
-        let path = format!("/v2/deployments/{id}?force={force}");
-        self.marathon(Method::DELETE, &path, None).await
+        self.marathon(op::CancelDeployment::new(id).force(force), None).await
     }
 }

@@ -6,25 +6,21 @@ mod discovery;
 mod error;
 mod failover;
 mod https;
-mod kv_api;
 mod login;
 pub mod marathon;
 mod marathon_api;
 mod native_api;
 mod nodes;
-mod paths;
 mod response;
 mod session;
 mod validation;
-mod volume_api;
 
 pub use backup_api::ResticOverrides;
 pub use discovery::{FoundCluster, find_clusters};
 pub use error::{ClientError, EXIT_REFUSED};
 pub use https::{fetch_unverified_ca, is_fingerprint};
-pub use kv_api::KeyQuery;
 pub use login::{KnownNodes, Login, Logins, fingerprint};
-pub use paths::encode;
+pub use native_api::BINARY;
 #[cfg(test)]
 pub use response::fixture;
 pub use response::{ApiResponse, ApiResult};
@@ -34,8 +30,9 @@ use anyhow::Result;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bramble_io::keep_alive;
+use bramble_protocol::operations::Route;
 use bytes::Bytes;
-use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
+use http::{HeaderMap, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, combinators::BoxBody};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
@@ -277,14 +274,14 @@ impl Client {
     /// The API is unreachable or the connection is lost. An HTTP error status is not an error.
     pub async fn open(
         &self,
-        method: Method,
-        path: &str,
+        route: &Route,
         headers: &[(&str, &str)],
         body: Body,
     ) -> Result<Response<Incoming>, ClientError> {
         // The TLS state is large, and every caller's future would hold copies of it.
         let Connection { io, host, token } = Box::pin(self.connect()).await?;
-        let mut request = Request::builder().method(method).uri(path).header("Host", host);
+        let mut request =
+            Request::builder().method(route.method()).uri(&route.uri).header("Host", host);
         if let Some(authorization) = self.authorization.clone().or(token.as_deref().map(bearer)) {
             request = request.header("Authorization", authorization);
         }
@@ -294,39 +291,15 @@ impl Client {
         send(io, request.body(body).map_err(ClientError::Request)?).await
     }
 
-    /// Sends an optional JSON body and returns the JSON response.
-    ///
-    /// # Errors
-    /// As [`Client::open`], or the API returned an error status.
-    pub async fn call(
-        &self,
-        method: Method,
-        path: &str,
-        body: Option<&Value>,
-    ) -> Result<Value, ClientError> {
-        self.exchange(method, path, body).await.map(|(_, value)| value)
-    }
-
-    /// Like [`Client::call`], but also returns the response headers.
+    /// Sends a request, and returns the headers and the JSON of a successful response.
     async fn exchange(
         &self,
-        method: Method,
-        path: &str,
-        body: Option<&Value>,
-    ) -> Result<(HeaderMap, Value), ClientError> {
-        let body = body.map(Value::to_string).unwrap_or_default();
-        self.request_json(method, path, "application/json", body.as_bytes()).await
-    }
-
-    async fn request_json(
-        &self,
-        method: Method,
-        path: &str,
+        route: Route,
         content_type: &str,
-        body: &[u8],
+        body: Body,
     ) -> Result<(HeaderMap, Value), ClientError> {
         let headers = [("Content-Type", content_type), ("Accept", "application/json")];
-        let response = self.open(method.clone(), path, &headers, full_body(body)).await?;
+        let response = self.open(&route, &headers, body).await?;
         let (status, headers) = (response.status(), response.headers().clone());
         let bytes = response.into_body().collect().await.map_err(ClientError::Http)?.to_bytes();
         let value = serde_json::from_slice(&bytes).unwrap_or(Value::Null);
@@ -336,7 +309,7 @@ impl Client {
         };
         if status.is_success() {
             if uses_token {
-                self.session.observe((&method, path), &value, self.authorization.as_deref()).await;
+                self.session.observe(&route, &value, self.authorization.as_deref()).await;
             }
             Ok((headers, value))
         } else if status == StatusCode::UNAUTHORIZED && uses_token {
@@ -348,11 +321,6 @@ impl Client {
         } else {
             Err(ClientError::refused(status, value, &bytes))
         }
-    }
-
-    /// Returns the untyped JSON at a path.
-    pub async fn get(&self, path: &str) -> Result<Value, ClientError> {
-        self.call(Method::GET, path, None).await
     }
 }
 

@@ -4,7 +4,8 @@ use super::failover;
 use super::login::{KnownNodes, Login};
 use super::{full_body, send};
 use bramble_io::split_address;
-use http::{HeaderMap, Method, Request};
+use bramble_protocol::operations::{self as op, Operation, Route};
+use http::{HeaderMap, Request};
 use http_body_util::BodyExt;
 use serde_json::Value;
 use std::net::{IpAddr, SocketAddr};
@@ -17,13 +18,6 @@ const RETRY_AFTER_S: u64 = 10;
 /// Timeout for a refresh, which delays the command.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 const LEADER_HEADER: &str = "x-marathon-leader";
-const AGENTS: &str = "/v1/bramble/agents";
-const MASTERS: &str = "/v1/bramble/masters";
-const SETTINGS: &str = "/v1/bramble/settings";
-const STATUS: &str = "/v1/bramble/status";
-const NODES: &str = "/v1/bramble/nodes/";
-/// The only list with the addresses of agents.
-const AGENT_ADDRESSES: &str = "/mesos/slaves";
 
 /// Returns the Unix time in seconds.
 pub(super) fn now() -> u64 {
@@ -31,37 +25,35 @@ pub(super) fn now() -> u64 {
 }
 
 /// Returns whether the list is old, or a successful request shows that it is out of date.
-pub(super) fn is_stale(
-    known: &KnownNodes,
-    (method, path): (&Method, &str),
-    response: &Value,
-    now: u64,
-) -> bool {
+pub(super) fn is_stale(known: &KnownNodes, route: &Route, response: &Value, now: u64) -> bool {
     let lists_new_node = |list: &Value| names(list).any(|name| !known.names.contains(&name));
     let age_max = if known.names.is_empty() { RETRY_AFTER_S } else { REFRESH_AFTER_S };
     known.refreshed_at.abs_diff(now) >= age_max
-        || match (method.as_str(), path) {
-            ("GET", AGENTS | MASTERS) => lists_new_node(response),
-            ("GET", STATUS) => lists_new_node(&response["agents"]),
-            ("PATCH", SETTINGS) => true,
-            ("DELETE", path) => path.starts_with(NODES),
-            _ => false,
-        }
+        || ((route.is::<op::ListAgents>() || route.is::<op::ListMasters>())
+            && lists_new_node(response))
+        || (route.is::<op::GetStatus>() && lists_new_node(&response["agents"]))
+        || route.is::<op::ChangeSettings>()
+        || route.is::<op::RemoveNode>()
 }
 
 /// Fetches the list from the node at `address`. Returns `None` if the cluster does not provide it.
 pub(super) async fn fetch(login: &Login, address: &str, authorization: &str) -> Option<KnownNodes> {
-    let get = |path: &'static str| async move {
+    let get = |route: Route| async move {
         let connection = failover::connect(login, address).await.ok()?;
         let request =
-            Request::get(path).header("Host", address).header("Accept", "application/json");
+            Request::get(route.uri).header("Host", address).header("Accept", "application/json");
         let request = request.header("Authorization", authorization).body(full_body(&[])).ok()?;
         let (head, body) = send(connection.stream, request).await.ok()?.into_parts();
         let json = serde_json::from_slice::<Value>(&body.collect().await.ok()?.to_bytes()).ok()?;
         head.status.is_success().then_some((head.headers, json))
     };
-    let all =
-        async { tokio::join!(get(MASTERS), get(AGENTS), get(AGENT_ADDRESSES), get(SETTINGS)) };
+    let all = futures_util::future::join4(
+        get(op::ListMasters::new().route()),
+        get(op::ListAgents::new().route()),
+        // This is the only list with the addresses of agents.
+        get(op::MesosProxied::new("slaves").route()),
+        get(op::GetSettings::new().route()),
+    );
     let (masters, agents, slaves, settings) =
         tokio::time::timeout(REFRESH_TIMEOUT, all).await.ok()?;
     let (headers, masters) = masters?;
@@ -153,18 +145,18 @@ mod tests {
         let known =
             KnownNodes { names: vec!["pi-1".into()], addresses: Vec::new(), refreshed_at: 1000 };
         let status = |name: &str| json!({"agents": [{"name": name}]});
-        for (method, path, response, now, expected) in [
-            (Method::GET, "/v2/apps", json!({}), 1299, false),
-            (Method::GET, "/v2/apps", json!({}), 1300, true),
-            (Method::GET, "/v2/apps", json!({}), 0, true),
-            (Method::GET, STATUS, status("PI-1"), 1000, false),
-            (Method::GET, STATUS, status("pi-2"), 1000, true),
-            (Method::GET, MASTERS, json!([{"name": "pi-2"}]), 1000, true),
-            (Method::PATCH, SETTINGS, json!({}), 1000, true),
-            (Method::DELETE, "/v1/bramble/nodes/pi-1", json!({}), 1000, true),
-            (Method::DELETE, "/v2/apps/web", json!({}), 1000, false),
+        for (route, response, now, expected) in [
+            (op::ListApps::new().route(), json!({}), 1299, false),
+            (op::ListApps::new().route(), json!({}), 1300, true),
+            (op::ListApps::new().route(), json!({}), 0, true),
+            (op::GetStatus::new().route(), status("PI-1"), 1000, false),
+            (op::GetStatus::new().route(), status("pi-2"), 1000, true),
+            (op::ListMasters::new().route(), json!([{"name": "pi-2"}]), 1000, true),
+            (op::ChangeSettings::new().route(), json!({}), 1000, true),
+            (op::RemoveNode::new("pi-1").route(), json!({}), 1000, true),
+            (op::RemoveApp::new("web").route(), json!({}), 1000, false),
         ] {
-            assert_eq!(is_stale(&known, (&method, path), &response, now), expected, "{path} {now}");
+            assert_eq!(is_stale(&known, &route, &response, now), expected, "{} {now}", route.uri);
         }
     }
 }

@@ -7,7 +7,7 @@ use super::login::{KnownNodes, Login, Logins};
 use super::nodes;
 use crate::output::note;
 use bramble_core::model::{ALTERNATIVE_API_PORT, DEFAULT_API_PORT};
-use http::Method;
+use bramble_protocol::operations::Route;
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::io::{ErrorKind, IsTerminal, stderr};
@@ -98,12 +98,7 @@ impl Session {
 
     /// Refreshes the node list after a successful request, if it is out of date. `authorization`
     /// replaces the login's token.
-    pub async fn observe(
-        &self,
-        request: (&Method, &str),
-        response: &Value,
-        authorization: Option<&str>,
-    ) {
+    pub async fn observe(&self, request: &Route, response: &Value, authorization: Option<&str>) {
         let now = nodes::now();
         let stale = self.current.lock().as_mut().and_then(|current| {
             let known = &mut current.login.nodes;

@@ -7,6 +7,7 @@ use crate::output::{escape_line, print, print_json};
 use anyhow::{Result, bail};
 use bramble_core::model::{LABEL_ON_UNHEALTHY, LABEL_READY_WHEN, LABEL_RESTART};
 use bramble_protocol::native::{DeploymentView, ObstacleView, RollbackView, RolloutView};
+use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use clap::Args;
 use futures_util::StreamExt;
@@ -121,7 +122,7 @@ pub(crate) async fn wait_for_deployment(
     let spinner = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
     spinner.set_style(ProgressStyle::with_template("{spinner} {elapsed} {wide_msg}")?);
     loop {
-        let all = client.rollouts().await?.parse()?;
+        let all = client.call(op::ListDeployments::new()).await?.parse()?;
         let current = all.iter().find(|d| d.id == deployment);
         let waiting = current.map(promotion_prompts).unwrap_or_default();
         if !waiting.is_empty() {
@@ -229,7 +230,7 @@ async fn progress(client: &Client, apps: &[&str], deployment: Option<&Deployment
             format!("step {}/{}", deployment.current_step, deployment.total_steps)
         }));
     for app in apps {
-        let Ok(response) = client.why(app).await else { continue };
+        let Ok(response) = client.call(op::ExplainApp::new(app)).await else { continue };
         let Ok(why) = response.parse() else { continue };
         // During a rollout, the running tasks include those of the old version.
         let rollout = deployment
@@ -298,7 +299,7 @@ async fn is_completed(client: &Client, app: &App) -> Result<bool> {
     if !app.labels.contains_key(LABEL_RESTART) {
         return Ok(false);
     }
-    let completed = u64::from(client.why(&app.id).await?.parse()?.completed);
+    let completed = u64::from(client.call(op::ExplainApp::new(&app.id)).await?.parse()?.completed);
     Ok(completed > 0 && completed + app.tasks_running >= app.instances)
 }
 
@@ -317,7 +318,7 @@ pub(crate) async fn scheduling_failures(client: &Client, apps: &[&str]) -> Resul
     let mut all = Vec::new();
     for app in apps {
         // A removed app has no pending instances.
-        let Ok(response) = client.why(app).await else { continue };
+        let Ok(response) = client.call(op::ExplainApp::new(app)).await else { continue };
         let why = response.with_subject("scheduling status").parse()?;
         let outlook = &why.outlook;
         if why.waiting == 0 || outlook.unplaced == 0 {

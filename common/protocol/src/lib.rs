@@ -16,6 +16,7 @@ pub mod message;
 pub mod native;
 pub mod normalize;
 mod observation;
+pub mod operations;
 pub mod peer;
 pub mod rest;
 pub mod secret;

@@ -3,8 +3,9 @@
 //! Each endpoint declares the permission that it requires. Reads are filtered to the user's groups.
 //! Writes are authorized by their command, which identifies every app that it affects.
 
+use super::access::Peer;
 use super::call::RequestContext;
-use super::endpoint::{Requirement, RouteMatch};
+use super::endpoint::RouteMatch;
 use super::error::ApiError;
 use super::login::{self, Login};
 use super::network_permissions::denied_network;
@@ -16,6 +17,7 @@ use bramble_core::model::{
     LABEL_REPLICATION, Permissions, Role, SpaceId, State, TaskId, VolumeId, role_at,
 };
 use bramble_protocol::is_cluster_secret;
+use bramble_protocol::operations::Requirement;
 
 /// The scope of resources that belong to no group.
 const CLUSTER_SCOPE: &str = "/";
@@ -45,7 +47,9 @@ pub(super) fn check(
     target: &RouteMatch,
     call: &RequestContext,
 ) -> Result<Option<RequestContext>, ApiError> {
-    let Some(login) = call.principal.user() else { return requirement.check(call).map(|()| None) };
+    let Some(login) = call.principal.user() else {
+        return check_anonymous(requirement, call).map(|()| None);
+    };
     match decide(requirement, target, &login.permissions) {
         Decision::Allowed | Decision::ByCommand => Ok(None),
         Decision::Filtered => {
@@ -60,6 +64,36 @@ pub(super) fn check(
         Decision::Denied(role, path) => Err(permission_denied(login, role, &path)),
         Decision::LocalOnly => Err(ApiError::NodeOnly),
         Decision::RootOnly => Err(ApiError::SocketOnly),
+    }
+}
+
+/// Checks a client that is not logged in as a user. It may do everything that does not require
+/// a local connection.
+///
+/// # Errors
+/// The endpoint requires a local connection that the client does not have.
+fn check_anonymous(requirement: Requirement, call: &RequestContext) -> Result<(), ApiError> {
+    match requirement {
+        Requirement::View
+        | Requirement::ViewAll
+        | Requirement::Own
+        | Requirement::Change
+        | Requirement::Operate
+        | Requirement::Admin => Ok(()),
+        Requirement::LocalOnly | Requirement::Trusted if call.peer.is_local() => Ok(()),
+        Requirement::LocalOnly => Err(ApiError::NodeOnly),
+        Requirement::Trusted => Err(ApiError::Forbidden(
+            "even with open-api, this endpoint is only available on the node itself, or to an administrator who is logged in to a master",
+        )),
+        Requirement::Root | Requirement::VerifiedAdmin
+            if call.peer == Peer::Unix && call.forward_target.is_none() =>
+        {
+            Ok(())
+        }
+        Requirement::VerifiedAdmin if call.peer.is_local() && call.forward_target.is_none() => {
+            Ok(())
+        }
+        Requirement::Root | Requirement::VerifiedAdmin => Err(ApiError::SocketOnly),
     }
 }
 
@@ -289,12 +323,12 @@ fn permission_denied(login: &Login, role: Role, path: &str) -> ApiError {
 
 /// Returns whether the request path contains a full task id.
 fn names_task(target: &RouteMatch) -> bool {
-    target.resource.path.contains("{task+}") && target.params.text(0).contains(".instance-")
+    target.resource.path.contains("{task+}") && target.params.first().contains(".instance-")
 }
 
 /// Returns the path of the resource that a request targets.
 fn target_path(target: &RouteMatch) -> String {
-    let text = target.params.text(0);
+    let text = target.params.first();
     let path_contains =
         |kinds: &[&str]| kinds.iter().any(|kind| target.resource.path.contains(kind));
     if path_contains(&["{app+}", "{pod+}", "{group*}", "{secret+}"]) {
@@ -486,7 +520,6 @@ fn secrets(app: &App) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::endpoint;
-    use crate::endpoints;
 
     /// The expected access of each test user to each endpoint. A new endpoint needs a line there.
     const TABLE: &str = include_str!("authorization.txt");
@@ -506,7 +539,7 @@ mod tests {
             rights(&[("/", Role::Admin)]),
         ];
         let mut table = String::new();
-        for resource in endpoints::all() {
+        for resource in bramble_protocol::operations::resources() {
             let mut path = resource.path.to_string();
             while let (Some(begin), Some(end)) = (path.find('{'), path.find('}')) {
                 path.replace_range(

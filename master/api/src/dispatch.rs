@@ -2,7 +2,7 @@
 
 use super::access::{self, Peer};
 use super::edit_locks::EditLocks;
-use super::endpoint::{self, PathBehavior, ResponseFormat, RouteMatch};
+use super::endpoint::{self, RouteMatch};
 use super::error::ApiError;
 use super::limits::{REQUESTS_MAX, STREAMS_MAX};
 use super::local_access::{ConnectionTask, LocalClient};
@@ -12,7 +12,7 @@ use super::relay::{self, Forwarded, LeaderlessSince, Origin};
 use super::transport::query::Query;
 use super::transport::reply::{self, Reply};
 use super::transport::{accept, compress, cors};
-use super::{Api, ApiConfig, authorization, dry_run, native, web_ui};
+use super::{Api, ApiConfig, authorization, dry_run, handlers, native, warnings, web_ui};
 use crate::call::Content;
 use crate::call::Counts;
 use crate::call::Hangup;
@@ -24,6 +24,7 @@ use axum::extract;
 use bramble_core::model::TaskId;
 use bramble_net::CloseReason;
 use bramble_protocol::mesos::TASK_HEADER;
+use bramble_protocol::operations::{PathBehavior, ResponseFormat};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -246,7 +247,13 @@ pub(crate) async fn serve_locally(
             if endpoint.format == ResponseFormat::Json {
                 accept::require_json_accepted(&call.headers)?;
             }
-            (endpoint.handler)(call, &target.params, content).await
+            let handler = handlers::of(endpoint).ok_or(ApiError::NoRoute)?;
+            handler(call, &target.params, content).await.map(|mut reply| {
+                for warning in warnings::of_query(endpoint, &call.query) {
+                    reply.headers_mut().append(header::WARNING, warning);
+                }
+                reply
+            })
         }
         None => Err(ApiError::MethodNotAllowed),
     };

@@ -1,8 +1,8 @@
 //! Refuses a change whose client has asked for a dry run that the handler would not perform.
 
-use super::endpoint::Endpoint;
 use super::error::ApiError;
 use super::transport::query::Query;
+use bramble_protocol::operations::Endpoint;
 
 const PARAMETER: &str = "dryRun";
 
@@ -15,7 +15,7 @@ pub(super) fn check(endpoint: &Endpoint, query: &Query) -> Result<(), ApiError> 
         query.pairs().iter().any(|(name, value)| is_parameter(name) && !is_off(value));
     let problem = if !is_requested {
         return Ok(());
-    } else if !endpoint.has_dry_run {
+    } else if endpoint.parameter(PARAMETER).is_none() {
         "this operation does not support dryRun. Omit the parameter to apply the change"
     } else if !query.flag(PARAMETER, false) {
         "invalid dryRun parameter. Use dryRun=true or dryRun=false"

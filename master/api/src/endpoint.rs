@@ -1,179 +1,9 @@
-//! Defines an endpoint: a path and method, the node that serves it, the required permission and the
-//! handler. All endpoints are in one table ([`super::endpoints`]).
+//! Finds the operation for a request's method and path.
 
-use super::access::Peer;
-use super::call::{Content, RequestContext};
-use super::endpoints;
-use super::error::ApiError;
-use super::transport::path::{self, PathParams};
-use super::transport::reply::Reply;
+use bramble_protocol::operations::{
+    self as op, Endpoint, PathBehavior, PathParams, Resource, path,
+};
 use http::{Method, Uri};
-use std::future::Future;
-use std::pin::Pin;
-
-pub(crate) type HandlerFuture<'a> =
-    Pin<Box<dyn Future<Output = Result<Reply, ApiError>> + Send + 'a>>;
-pub(crate) type Handler =
-    for<'a> fn(&'a RequestContext, &'a PathParams, Content) -> HandlerFuture<'a>;
-
-/// Syntax: `path, served_by[, behavior] { METHOD requirement[ format][ + DryRun] => handler, ... }`
-macro_rules! resources {
-    ($($path:literal, $served_by:ident $(, $behavior:ident)? {
-        $($(#[doc = $summary:literal])? $method:ident $requirement:ident $($format:ident)? $(+ $option:ident)? => |$call:pat_param, $at:pat_param, $content:pat_param|
-            $body:expr),+ $(,)?
-    })+) => {
-        pub(crate) static RESOURCES: &[Resource] = &[$(Resource {
-            path: $path,
-            served_by: ServedBy::$served_by,
-            behavior: resources!(@behavior $($behavior)?),
-            endpoints: &[$(Endpoint {
-                method: Method::$method,
-                format: resources!(@format $($format)?),
-                requirement: Requirement::$requirement,
-                has_dry_run: resources!(@dry_run $($option)?),
-                #[cfg(test)]
-                summary: concat!($($summary)?),
-                handler: |$call, $at, $content| Box::pin(async move { $body }),
-            }),+],
-        }),+];
-    };
-    (@behavior) => { PathBehavior::Usual };
-    (@behavior $behavior:ident) => { PathBehavior::$behavior };
-    (@dry_run) => { false };
-    (@dry_run DryRun) => { true };
-    (@format) => { ResponseFormat::Json };
-    (@format $format:ident) => { ResponseFormat::$format };
-}
-pub(super) use resources;
-
-/// The node that serves requests for a path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ServedBy {
-    /// The receiving node: the response is about this node, or is the same everywhere.
-    Node,
-    /// The leader: the request reads or changes the replicated state, or needs the agents'
-    /// sessions. Without a leader, masters serve reads from their local state.
-    Leader,
-    /// Only the leader; the request fails without one.
-    LeaderOnly,
-    /// Like `Leader`, but an agent-only node lists its own tasks if no master is reachable.
-    Tasks,
-    /// Like `Tasks`, for one task: without a master, the task's node queries its own agent.
-    Task,
-}
-
-/// The permission that an endpoint requires.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Requirement {
-    /// Read access, filtered to the user's groups.
-    View,
-    /// Read access to the whole cluster, for responses that cannot be filtered.
-    ViewAll,
-    /// Access to the requesting user's own resources.
-    Own,
-    /// Permission to change every app that the command affects, and its data.
-    Change,
-    /// Permission to change the resource in the path, or the whole cluster if the path has no app
-    /// or group.
-    Operate,
-    /// Permission to change nodes and the cluster itself.
-    Admin,
-    /// Local clients and administrators only, even with `--open-api`.
-    Trusted,
-    /// Only root on this host, and administrators whose token the serving node has verified itself.
-    /// Another node's claim is not enough.
-    VerifiedAdmin,
-    /// Local clients only, even with `--open-api`.
-    LocalOnly,
-    /// Only root on this host. The only accepted proof is the file mode of the local socket, never
-    /// another node's claim about its client: otherwise an agent could make that claim and control
-    /// the cluster.
-    Root,
-}
-
-impl Requirement {
-    /// Checks a client that is not logged in as a user. It may do everything that does not require
-    /// a local connection.
-    ///
-    /// # Errors
-    /// The endpoint requires a local connection that the client does not have.
-    pub(super) fn check(self, call: &RequestContext) -> Result<(), ApiError> {
-        match self {
-            Requirement::View
-            | Requirement::ViewAll
-            | Requirement::Own
-            | Requirement::Change
-            | Requirement::Operate
-            | Requirement::Admin => Ok(()),
-            Requirement::LocalOnly | Requirement::Trusted if call.peer.is_local() => Ok(()),
-            Requirement::LocalOnly => Err(ApiError::NodeOnly),
-            Requirement::Trusted => Err(ApiError::Forbidden(
-                "even with open-api, this endpoint is only available on the node itself, or to an administrator who is logged in to a master",
-            )),
-            Requirement::Root | Requirement::VerifiedAdmin
-                if call.peer == Peer::Unix && call.forward_target.is_none() =>
-            {
-                Ok(())
-            }
-            Requirement::VerifiedAdmin if call.peer.is_local() && call.forward_target.is_none() => {
-                Ok(())
-            }
-            Requirement::Root | Requirement::VerifiedAdmin => Err(ApiError::SocketOnly),
-        }
-    }
-}
-
-/// The format of a response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ResponseFormat {
-    /// JSON; clients that do not accept it are refused.
-    Json,
-    /// The handler chooses.
-    Any,
-    /// A streaming response. HEAD is not supported.
-    Stream,
-}
-
-/// Special properties of a path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PathBehavior {
-    Usual,
-    /// Requests with a method that the path does not list fall through to the next matching
-    /// resource.
-    OwnMethodsOnly,
-    /// An idempotent change that can be resent if its response was lost.
-    Repeatable,
-    /// The request body is streamed instead of buffered, even if it is small.
-    Streamed,
-    /// Does not require authentication.
-    Public,
-    /// Clients without access reach the handler too, as [`super::login::Principal::Guest`].
-    Guests,
-    /// Every client is a guest, because only its task identifies it.
-    TasksOnly,
-    /// The node itself may read the path, in order to fetch files for its tasks.
-    Fetchable,
-}
-
-/// A path and its endpoints.
-pub(crate) struct Resource {
-    pub(crate) path: &'static str,
-    pub(crate) served_by: ServedBy,
-    pub(crate) behavior: PathBehavior,
-    pub(crate) endpoints: &'static [Endpoint],
-}
-
-/// One method of a path.
-pub(crate) struct Endpoint {
-    pub(crate) method: Method,
-    pub(crate) format: ResponseFormat,
-    pub(crate) requirement: Requirement,
-    /// Whether the handler changes nothing if the query has `dryRun=true`.
-    pub(crate) has_dry_run: bool,
-    #[cfg(test)]
-    pub(crate) summary: &'static str,
-    pub(crate) handler: Handler,
-}
 
 /// The resource that matches a request's path, and the variable parts of the path.
 #[derive(Clone)]
@@ -195,7 +25,7 @@ pub(crate) fn find(method: &Method, path: &str) -> Option<RouteMatch> {
     {
         segments.remove(1);
     }
-    let mut candidates = endpoints::all().filter(|resource| {
+    let mut candidates = op::resources().filter(|resource| {
         resource.behavior != PathBehavior::OwnMethodsOnly || resource.endpoint(method).is_some()
     });
     candidates.find_map(|resource| {
@@ -247,18 +77,6 @@ fn mesos_alias(segments: &mut Vec<String>) {
     }
 }
 
-impl Resource {
-    fn endpoint(&self, method: &Method) -> Option<&'static Endpoint> {
-        let matches_method = |endpoint: &&Endpoint| match *method {
-            Method::HEAD => {
-                endpoint.method == Method::GET && endpoint.format != ResponseFormat::Stream
-            }
-            _ => endpoint.method == *method,
-        };
-        self.endpoints.iter().find(matches_method)
-    }
-}
-
 impl RouteMatch {
     pub(crate) fn endpoint(&self, method: &Method) -> Option<&'static Endpoint> {
         self.resource.endpoint(method)
@@ -277,6 +95,7 @@ impl RouteMatch {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use op::Requirement;
 
     fn matched_pattern(method: &str, path: &str) -> String {
         let method: Method = method.parse().expect("a method");
@@ -311,11 +130,11 @@ mod tests {
 
     #[test]
     fn paths_are_unique_and_writes_require_more_than_view() {
-        let mut paths: Vec<&str> = endpoints::all().map(|resource| resource.path).collect();
+        let mut paths: Vec<&str> = op::resources().map(|resource| resource.path).collect();
         paths.sort_unstable();
         paths.dedup();
-        assert_eq!(paths.len(), endpoints::all().count());
-        for resource in endpoints::all() {
+        assert_eq!(paths.len(), op::resources().count());
+        for resource in op::resources() {
             for endpoint in resource.endpoints {
                 let reads = endpoint.method == Method::GET;
                 // Plugin paths and unknown Docker paths reject every method.
@@ -332,6 +151,6 @@ mod tests {
     fn the_id_of_a_volume_may_contain_encoded_slashes() {
         let found = find(&Method::GET, "/v1/bramble/volumes/db%23%2Fvar%2Fdb%231/archive").unwrap();
         assert_eq!(found.resource.path, "/v1/bramble/volumes/{volume}/archive");
-        assert_eq!(found.params.text(0), "db#/var/db#1");
+        assert_eq!(found.params.first(), "db#/var/db#1");
     }
 }

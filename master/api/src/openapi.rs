@@ -1,30 +1,21 @@
-//! Generates the OpenAPI description of `/v1/bramble` from the endpoint table, the table of
-//! operations and the Rust types.
+//! Generates the OpenAPI description of `/v1/bramble` and its reference page from the table of operations.
 
-mod content;
-mod operations;
 mod validation;
 
 pub(super) use validation::check_response;
 
-use super::endpoint::{Endpoint, Requirement, Resource};
-use super::endpoints;
 use bramble_protocol::native::ErrorResponse;
-use content::Content;
+use bramble_protocol::operations::content::Content;
+use bramble_protocol::operations::path::template;
+use bramble_protocol::operations::{
+    self as op, Endpoint, NATIVE_PREFIX, Operation, Parameter, ParameterKind, Requirement, Visitor,
+};
 use http::StatusCode;
-use operations::{OPERATIONS, Query};
 use schemars::generate::SchemaSettings;
 use schemars::transform::{RecursiveTransform, ReplaceBoolSchemas};
 use schemars::{Schema, SchemaGenerator};
-use serde_json::{Map, Value, json};
-use std::collections::{BTreeMap, BTreeSet};
-
-const PREFIX: &str = "/v1/bramble/";
-
-/// Converts a pattern of the endpoint table to an OpenAPI path.
-fn template(pattern: &str) -> String {
-    pattern.replace(['+', '*'], "")
-}
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 fn permission(endpoint: &Endpoint) -> &'static str {
     match endpoint.requirement {
@@ -46,42 +37,58 @@ fn permission(endpoint: &Endpoint) -> &'static str {
     }
 }
 
-fn operation(path: &str, endpoint: &Endpoint, generator: &mut SchemaGenerator) -> (String, Value) {
-    let route = format!("{} /{}", endpoint.method, path.trim_start_matches(PREFIX));
-    assert!(!endpoint.summary.is_empty(), "{route} needs a doc comment in endpoints.rs");
-    let found = OPERATIONS.iter().find(|operation| operation.route == route);
-    let described = found.unwrap_or_else(|| panic!("{route} is missing from operations.rs"));
-    let mut operation = json!({
-        "operationId": described.id,
-        "summary": endpoint.summary.trim(),
-        "description": permission(endpoint),
-    });
-    if !described.query.is_empty() {
-        operation["parameters"] = described.query.iter().map(query_parameter).collect();
-    }
-    if let Some(content) = described.body.and_then(|describe| describe(generator)) {
-        operation["requestBody"] = json!({"required": true, "content": content});
-    }
-    for (status, describe) in described.responses {
-        let mut response =
-            json!({"description": StatusCode::from_u16(*status).unwrap().canonical_reason()});
-        if let Some(content) = describe(generator) {
-            response["content"] = content;
-        }
-        operation["responses"][status.to_string()] = response;
-    }
-    operation["responses"]["default"] = json!({"$ref": "#/components/responses/Error"});
-    (endpoint.method.as_str().to_lowercase(), operation)
+struct Description {
+    generator: SchemaGenerator,
+    paths: Value,
 }
 
-fn query_parameter((name, kind): &(&str, Query)) -> Value {
+impl Visitor for Description {
+    fn operation<O: Operation>(&mut self) {
+        let endpoint = O::ENDPOINT;
+        assert!(
+            !endpoint.summary.is_empty() && !endpoint.statuses.is_empty(),
+            "{} needs a summary and a response",
+            endpoint.name
+        );
+        let id = endpoint.name[..1].to_lowercase() + &endpoint.name[1..];
+        let mut operation = json!({"operationId": id, "summary": endpoint.summary, "description": permission(endpoint)});
+        if !endpoint.query.is_empty() {
+            operation["parameters"] = endpoint.query.iter().map(query_parameter).collect();
+        }
+        if let Some(content) = O::Body::describe(&mut self.generator) {
+            operation["requestBody"] = json!({"required": true, "content": content});
+        }
+        for status in endpoint.statuses {
+            let mut response =
+                json!({"description": StatusCode::from_u16(*status).unwrap().canonical_reason()});
+            if let Some(content) =
+                O::Response::describe(&mut self.generator).filter(|_| *status != 204)
+            {
+                response["content"] = content;
+            }
+            operation["responses"][status.to_string()] = response;
+        }
+        operation["responses"]["default"] = json!({"$ref": "#/components/responses/Error"});
+        self.paths[template(endpoint.path)][endpoint.method.as_str().to_lowercase()] = operation;
+    }
+}
+
+fn endpoints() -> impl Iterator<Item = &'static Endpoint> {
+    op::resources()
+        .flat_map(|resource| resource.endpoints)
+        .copied()
+        .filter(|endpoint| endpoint.is_native())
+}
+
+fn query_parameter(parameter: &Parameter) -> Value {
+    let kind = parameter.kind;
     let schema = match kind {
-        Query::Flag => json!({"type": "boolean"}),
-        Query::Number => json!({"type": "integer", "minimum": 0}),
-        Query::String | Query::Required => json!({"type": "string"}),
-        Query::List => json!({"type": "array", "items": {"type": "string"}}),
+        ParameterKind::Flag => json!({"type": "boolean"}),
+        ParameterKind::Number => json!({"type": "integer", "minimum": 0}),
+        ParameterKind::Text | ParameterKind::Required => json!({"type": "string"}),
+        ParameterKind::List => json!({"type": "array", "items": {"type": "string"}}),
     };
-    json!({"name": name, "in": "query", "required": *kind == Query::Required, "schema": schema})
+    json!({"name": parameter.name(), "in": "query", "required": kind == ParameterKind::Required, "schema": schema})
 }
 
 fn path_parameter(segment: &str) -> Option<Value> {
@@ -117,10 +124,6 @@ fn simplify(schema: &mut Schema) {
     }
 }
 
-fn resources() -> impl Iterator<Item = &'static Resource> {
-    endpoints::all().filter(|resource| resource.path.starts_with(PREFIX))
-}
-
 fn document() -> Value {
     let settings = SchemaSettings::draft2020_12()
         .with(|settings| settings.definitions_path = "/components/schemas".into());
@@ -128,15 +131,11 @@ fn document() -> Value {
     let mut any_value = ReplaceBoolSchemas::default();
     any_value.skip_additional_properties = true;
     let settings = settings.with_transform(RecursiveTransform(simplify)).with_transform(any_value);
-    let mut generator = settings.into_generator();
-    let mut paths = Map::new();
-    for resource in resources() {
-        let path = template(resource.path);
-        let operations = resource.endpoints.iter();
-        let mut item: Value =
-            operations.map(|endpoint| operation(&path, endpoint, &mut generator)).collect();
-        item["parameters"] = resource.path.split('/').filter_map(path_parameter).collect();
-        paths.insert(path, item);
+    let mut description = Description { generator: settings.into_generator(), paths: json!({}) };
+    op::visit_native(&mut description);
+    let Description { mut generator, mut paths } = description;
+    for Endpoint { path, .. } in endpoints() {
+        paths[template(path)]["parameters"] = path.split('/').filter_map(path_parameter).collect();
     }
     let error = ErrorResponse::describe(&mut generator);
     let schemas: BTreeMap<String, Value> = generator.take_definitions(true).into_iter().collect();
@@ -163,12 +162,27 @@ fn document() -> Value {
 
 #[test]
 fn the_openapi_description_is_current() {
-    let endpoints: usize = resources().map(|resource| resource.endpoints.len()).sum();
-    let ids: BTreeSet<&str> = OPERATIONS.iter().map(|operation| operation.id).collect();
-    assert_eq!(
-        (OPERATIONS.len(), ids.len()),
-        (endpoints, endpoints),
-        "an operation is unused or repeated"
-    );
     bramble_golden::check_generated("docs/reference/openapi.json", &format!("{:#}\n", document()));
+}
+
+#[test]
+fn the_operations_reference_is_current() {
+    let mut page = String::from(
+        "# API operations\n\n<!-- Generated from the source: BRAMBLE_UPDATE_GOLDEN=1 make check -->\n\n\
+         All paths are relative to `/v1/bramble`. The [bramble API](bramble-api.md) explains the parameters, and\n\
+         [openapi.json](openapi.json) has the bodies.\n\n| Request | Summary | Query parameters | Access |\n|---|---|---|---|\n",
+    );
+    for endpoint in endpoints() {
+        let path = template(endpoint.path.trim_start_matches(NATIVE_PREFIX));
+        let query = Vec::from_iter(
+            endpoint.query.iter().map(|parameter| format!("`{}`", parameter.name())),
+        );
+        let Endpoint { method, summary, .. } = endpoint;
+        page += &format!(
+            "| `{method} /{path}` | {summary} | {} | {} |\n",
+            query.join(", "),
+            permission(endpoint)
+        );
+    }
+    bramble_golden::check_generated("docs/reference/operations.md", &page);
 }

@@ -2,6 +2,7 @@
 
 use super::transport::accept::{JSON, TEXT};
 use super::transport::reply::{self, Reply};
+use bramble_protocol::operations as op;
 use http::{HeaderValue, StatusCode, header};
 
 /// `/`: redirects to the web UI, which has the same path as in Marathon.
@@ -20,7 +21,18 @@ pub(crate) fn app_schema() -> Reply {
 }
 
 pub(crate) fn help() -> Reply {
-    reply::typed(StatusCode::OK, TEXT, include_str!("help.txt"))
+    let sections = op::APIS.map(|(title, resources)| {
+        let lines = resources.iter().map(|resource| {
+            let methods = resource.endpoints.iter().map(|endpoint| endpoint.method.as_str());
+            format!(
+                "{:<25} {}\n",
+                Vec::from_iter(methods).join(" "),
+                op::path::template(resource.path)
+            )
+        });
+        format!("{title}\n\n{}", String::from_iter(lines))
+    });
+    reply::typed(StatusCode::OK, TEXT, sections.join("\n"))
 }
 
 #[cfg(test)]

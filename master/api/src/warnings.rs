@@ -1,7 +1,9 @@
-//! Reports ineffective labels to API clients in `Warning` headers, as Kubernetes does.
+//! Reports ineffective labels and query parameters to API clients in `Warning` headers, as Kubernetes does.
 
+use crate::transport::query::Query;
 use bramble_core::command::Command;
 use bramble_core::model::{State, label_warning};
+use bramble_protocol::operations::{Endpoint, ParameterKind};
 use http::HeaderValue;
 
 /// Proxies and clients limit the total size of headers.
@@ -18,6 +20,23 @@ pub(super) fn of(state: &State, command: &Command) -> Vec<HeaderValue> {
             .filter(move |(name, value)| old.and_then(|old| old.get(*name)) != Some(value));
         new.filter_map(|(name, value)| Some(format!("{}: {}", app.id, label_warning(name, value)?)))
     });
+    headers(warnings)
+}
+
+/// Returns a warning for each parameter that one of bramble's own operations does not apply.
+pub(super) fn of_query(endpoint: &Endpoint, query: &Query) -> Vec<HeaderValue> {
+    let pairs = query.pairs().iter().filter(|_| endpoint.is_native());
+    headers(pairs.filter_map(|(name, value)| match endpoint.parameter(name) {
+        None => Some(format!("unknown query parameter {name} is ignored")),
+        Some(parameter) if (parameter.is_valid)(value) => None,
+        Some(parameter) if parameter.kind == ParameterKind::Flag => {
+            Some(format!("query parameter {name} must be true or false"))
+        }
+        Some(_) => Some(format!("query parameter {name} is ignored: it must be a whole number")),
+    }))
+}
+
+fn headers(warnings: impl Iterator<Item = String>) -> Vec<HeaderValue> {
     let header = |warning: String| {
         let text: String = warning.escape_default().take(WARNING_CHARS_MAX).collect();
         HeaderValue::from_str(&format!("299 - \"{}\"", text.trim_end_matches('\\'))).ok()

@@ -1,5 +1,6 @@
 // The app editor: keeps the form and the JSON in sync, validates the definition and submits it.
 import { encode, send } from './api.js';
+import * as paths from './paths.js';
 import {
   completeContainer,
   differences,
@@ -46,7 +47,7 @@ const texts = JSON.parse(form.dataset.texts);
  * @type {string | undefined}
  */
 const edited = form.dataset.edited;
-const editedPath = `/v2/${'pod' in form.dataset ? 'pods' : 'apps'}${encode(edited ?? '')}`;
+const editedPath = ('pod' in form.dataset ? paths.PutPod : paths.PutApp)(edited?.slice(1) ?? '');
 /** @param {string} name @param {ParentNode} [within] */
 const field = (name, within = form) => one(`[name="${CSS.escape(name)}"]`, within);
 const json = field('@json');
@@ -234,8 +235,9 @@ function check(isFinal) {
 /** Returns the method and the path that store the definition. */
 function target() {
   if (edited) return ['PUT', `${editedPath}?partialUpdate=false`];
-  if (Array.isArray(app)) return ['PUT', '/v2/apps?'];
-  return ['POST', `/v2/${app.containers ? 'pods' : isSingleApp(app) ? 'apps' : 'groups'}?`];
+  if (Array.isArray(app)) return ['PUT', `${paths.PutApps()}?`];
+  const path = app.containers ? paths.CreatePod() : isSingleApp(app) ? paths.CreateApp() : paths.CreateGroup('');
+  return ['POST', `${path}?`];
 }
 
 /** Validates the definition with a dry run, and shows where its instances would run. */
@@ -296,7 +298,7 @@ async function review() {
 
 async function importText() {
   const [text, project] = [field('@compose'), encodeURIComponent(field('@project').value.trim())];
-  const { value, failure } = await send('POST', `/v1/bramble/translate?project=${project}`, text.value, 'text/plain');
+  const { value, failure } = await send('POST', `${paths.Translate()}?project=${project}`, text.value, 'text/plain');
   showFailure(undefined);
   if (!value) return failure && showError(text, failure.message);
   one('#notes').hidden = !value.notes.length;

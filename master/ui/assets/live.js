@@ -1,6 +1,7 @@
 // Keeps the page and its fragments current. Each visible tab has one WebSocket, which does not count
 // towards the six HTTP connections that a browser opens to a host.
-import { failureOf, socketUrl } from './api.js';
+import { API, failureOf, socketUrl } from './api.js';
+import * as paths from './paths.js';
 import { all, formatTimes, one, parse, patchChildren } from './dom.js';
 
 /** The server sends a heartbeat every 2 seconds. */
@@ -32,7 +33,7 @@ async function checkSession() {
     headers: { Accept: 'application/json' },
     signal: /** @type {any} */ (AbortSignal).timeout(SILENCE_MS),
   };
-  const response = await fetch('/ui/api/v1/bramble/whoami', options).catch(() => null);
+  const response = await fetch(API + paths.GetCurrentUser(), options).catch(() => null);
   if (response?.status === 401 && !one('main[data-static], dialog[open]')) location.reload();
 }
 

@@ -1,5 +1,6 @@
 // Updates a node's OS: uploads the file, drains the node and reboots it. The node does the rest.
 import { send } from './api.js';
+import * as paths from './paths.js';
 import { confirm, element, notify, one } from './dom.js';
 import { upload } from './upload.js';
 
@@ -30,7 +31,7 @@ async function request(method, path) {
  */
 async function drain(node) {
   const deadline = Date.now() + DRAIN_MS_MAX;
-  for (let view = await request('POST', `${node}/drain`); ; view = await request('GET', `${node}/drain`)) {
+  for (let view = await request('POST', paths.DrainAgent(node)); ; view = await request('GET', paths.GetDrain(node))) {
     const moving = view.tasks.find((/** @type {any} */ task) => task.goes);
     if (!moving) return;
     if (Date.now() > deadline) throw new Error(`${moving.id}: ${moving.message}`);
@@ -53,17 +54,17 @@ async function update(input, file) {
   let mustUndrain = false;
   try {
     showStep(texts.uploading);
-    const { problem } = await upload(`${node}/os`, file);
+    const { problem } = await upload(paths.UploadOs(node), file);
     if (problem) throw new Error(problem);
     showStep(texts.draining);
-    mustUndrain = (await request('GET', `${node}/drain`)).state === 'open';
+    mustUndrain = (await request('GET', paths.GetDrain(node))).state === 'open';
     await drain(node);
-    await request('POST', `${node}/os/try?alone=true&check=true&drained=${!mustUndrain}`);
+    await request('POST', `${paths.TryOs(node)}?alone=true&check=true&drained=${!mustUndrain}`);
     show(element('span', 'line tone ok', texts.rebooting));
   } catch (error) {
     show();
     notify(error instanceof Error ? error.message : String(error));
-    if (mustUndrain) await send('DELETE', `${node}/drain`);
+    if (mustUndrain) await send('DELETE', paths.UndrainAgent(node));
   }
 }
 

@@ -1,5 +1,6 @@
 // Uploads image archives that the user selects or drops.
 import { API, failureOf } from './api.js';
+import * as paths from './paths.js';
 import { element, one } from './dom.js';
 import { loadParts } from './live.js';
 
@@ -22,7 +23,7 @@ export function handleUploads(area) {
   const load = async (files) => {
     for (const file of [...(files ?? [])]) {
       progress.hidden = false;
-      const { done, problem } = await upload(`/v1/bramble/images?file=${encodeURIComponent(file.name)}`, file);
+      const { done, problem } = await upload(`${paths.LoadImage()}?file=${encodeURIComponent(file.name)}`, file);
       const names = done?.map((image) => image.reference).join(', ');
       output.append(element('span', `line tone ${names ? 'ok' : 'bad'}`, `${file.name}: ${names ?? problem}`));
       progress.hidden = true;

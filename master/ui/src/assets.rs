@@ -17,6 +17,7 @@ const FILES: &[(&str, &str)] = files![
     "live.js",
     "logs.js",
     "os.js",
+    "paths.js",
     "upload.js",
     "create.js",
     "definition.js",
@@ -47,4 +48,31 @@ pub fn find(name: &str) -> Option<(&'static str, &'static str)> {
 
 pub(crate) fn url(name: &str) -> String {
     format!("/ui/assets/{}/{name}", *VERSION)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bramble_protocol::operations::{path, resources};
+
+    /// `paths.js` has a function for each operation that a script names.
+    #[test]
+    fn the_paths_of_scripts_are_current() {
+        let uses = FILES.iter().flat_map(|(_, text)| text.split("paths.").skip(1));
+        let used =
+            Vec::from_iter(uses.filter_map(|rest| rest.split(|c: char| !c.is_alphabetic()).next()));
+        let mut script = String::from(
+            "// Generated from the table of operations: BRAMBLE_UPDATE_GOLDEN=1 make check\n",
+        );
+        script += "import { encode } from './api.js';\n\n";
+        let endpoints = resources().flat_map(|resource| resource.endpoints);
+        for endpoint in endpoints.filter(|endpoint| used.contains(&endpoint.name)) {
+            let parameters = path::variables(endpoint.path)
+                .map(|name| format!("/** @type {{string}} */ {name}"));
+            let parameters = Vec::from_iter(parameters).join(", ");
+            let path = path::template(endpoint.path).replace('{', "${encode(").replace('}', ")}");
+            script += &format!("export const {} = ({parameters}) => `{path}`;\n", endpoint.name);
+        }
+        bramble_golden::check_generated("master/ui/assets/paths.js", &script);
+    }
 }

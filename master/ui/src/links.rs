@@ -1,16 +1,13 @@
 //! URLs of pages, and links to them.
 
 use bramble_core::model::{AgentId, AppId, FrameworkId, JobName, OwnerId, State};
+use bramble_protocol::operations::Route;
+pub use bramble_protocol::operations::path::encode;
 use maud::{Markup, html};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// All characters except `/` and the unreserved ones (RFC 3986).
-const ESCAPED: &AsciiSet =
-    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
-
-/// Percent-encodes a URL component, except for `/`.
-pub fn encode(text: &str) -> String {
-    utf8_percent_encode(text, ESCAPED).to_string()
+/// Returns the URL at which a browser with the UI's cookie reaches an operation.
+pub fn api(route: impl Into<Route>) -> String {
+    format!("/ui/api{}", route.into().uri)
 }
 
 /// Appends the parameters that have a value.

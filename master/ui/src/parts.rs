@@ -10,6 +10,7 @@ use crate::texts::Language;
 use crate::views;
 use bramble_core::model::{AppRecord, Limit, Resources};
 use bramble_protocol::native::{ImageView, MasterView, VolumeView};
+use bramble_protocol::operations as op;
 use bramble_protocol::usage::{Span, UsageStep};
 use maud::html;
 use std::collections::BTreeMap;
@@ -108,7 +109,7 @@ pub fn join(t: Language, token: &str, qr_modules: &[Vec<bool>]) -> String {
             let _ = write!(path, "M{} {}h1v1h-1z", x + QR_BORDER, y + QR_BORDER);
         }
     }
-    let rotate = Action::new(t.new_token(), "POST", "/v1/bramble/token/rotate".into());
+    let rotate = Action::new(t.new_token(), op::RotateJoinToken::new());
     document(html! { div.stack {
         p { (t.join_settings_hint()) }
         pre tabindex="0" { "token = \"" (token) "\"" }

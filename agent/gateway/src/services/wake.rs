@@ -3,6 +3,7 @@
 
 use super::relay::RoutingState;
 use bramble_core::model::AppId;
+use bramble_protocol::operations::{Operation, WakeApp};
 use bytes::Bytes;
 use http::{Method, Request};
 use http_body_util::{BodyExt, Empty};
@@ -117,7 +118,7 @@ impl Waker {
         tokio::spawn(connection);
         let request = Request::builder()
             .method(Method::POST)
-            .uri(format!("/v1/bramble/wake{app}"))
+            .uri(WakeApp::new(app.as_str()).route().uri)
             .header("Host", "localhost")
             .body(Empty::<Bytes>::new())
             .map_err(io::Error::other)?;

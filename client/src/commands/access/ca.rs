@@ -4,6 +4,7 @@ use crate::api::{Client, ClientError, fingerprint};
 use crate::commands::args::GlobalArgs;
 use crate::output::print;
 use anyhow::{Context, Result};
+use bramble_protocol::operations as op;
 use clap::Args;
 use http::StatusCode;
 use rustls::pki_types::CertificateDer;
@@ -17,7 +18,7 @@ pub struct CaArgs {
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: CaArgs) -> Result<u8> {
-    let response = match client.https_ca().await {
+    let response = match client.call(op::GetHttpsCa::new()).await {
         Err(error @ ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => {
             return Err(error).context(
                 "the CA is only created once an app has a hostname (label HAPROXY_0_VHOST) or \

@@ -6,9 +6,12 @@ use crate::output::print;
 use crate::table::Table;
 use anyhow::Result;
 use bramble_protocol::native::HostCertificate;
+use bramble_protocol::operations as op;
 
 pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let Some(list) = global.print_or_parse(client.certificates().await?)? else { return Ok(0) };
+    let Some(list) = global.print_or_parse(client.call(op::ListCertificates::new()).await?)? else {
+        return Ok(0);
+    };
     if list.certificates.is_empty() {
         print("No app has a hostname. Set one with the HAPROXY_0_VHOST label.\n")?;
         return Ok(0);

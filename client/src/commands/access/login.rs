@@ -9,8 +9,9 @@ use crate::output::print;
 use crate::platform::hostname;
 use anyhow::{Context, Result, bail};
 use bramble_io::certificate_pem;
+use bramble_protocol::native::TokenChange;
+use bramble_protocol::operations as op;
 use clap::Args;
-use serde_json::json;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::{IsTerminal, Read, stdin};
 use std::time::Duration;
@@ -80,7 +81,12 @@ pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
         nodes: KnownNodes::default(),
     };
     let client = Client::with_password(login.clone(), &password);
-    let response = client.create_token(None, &token_name, &json!({ "days": LOGIN_DAYS })).await?;
+    let response = client
+        .send(
+            op::CreateOwnToken::new(&token_name),
+            &TokenChange { days: Some(LOGIN_DAYS), current_password: None },
+        )
+        .await?;
     login.token = response.parse()?.token;
     let previous = Logins::edit(|logins| {
         let previous = logins.at(&address).cloned();
@@ -88,12 +94,12 @@ pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
         previous
     })?;
     // The first request with the new token also fetches the cluster's nodes.
-    let identity = Client::new(Target::Https(login.into())).whoami().await;
+    let identity = Client::new(Target::Https(login.into())).call(op::GetCurrentUser::new()).await;
     if let Some(previous) = previous {
         // Revoke the previous token. If that fails, it expires eventually.
         let token_name = previous.token_name.clone();
         let client = Client::new(Target::Https(previous.into()));
-        let _ = timeout(REVOKE_TIMEOUT, client.revoke_token(None, &token_name)).await;
+        let _ = timeout(REVOKE_TIMEOUT, client.call(op::RevokeOwnToken::new(&token_name))).await;
     }
     if !global.json {
         let identity = identity?.parse()?;
@@ -117,7 +123,8 @@ pub async fn logout(global: &GlobalArgs, args: LogoutArgs) -> Result<u8> {
     let Some(login) = saved.cloned() else { bail!("no matching login") };
     Logins::edit(|logins| logins.logins.retain(|other| other.token != login.token))?;
     let (address, token_name) = (login.address.clone(), login.token_name.clone());
-    let removed = Client::new(Target::Https(login.into())).revoke_token(None, &token_name).await;
+    let removed =
+        Client::new(Target::Https(login.into())).call(op::RevokeOwnToken::new(&token_name)).await;
     removed.with_context(|| {
         format!("removed the local login, but failed to revoke its token at {address}")
     })?;

@@ -2,11 +2,13 @@
 //! command line, where every user of the host could see them.
 
 use crate::api::Client;
+use crate::api::full_body;
 use crate::commands::args::GlobalArgs;
 use crate::commands::terminal::prompt_hidden;
 use crate::output::print;
 use crate::table::Table;
 use anyhow::{Context, Result, bail};
+use bramble_protocol::operations as op;
 use bramble_protocol::secret::{SECRET_BYTES_MAX, Secret};
 use clap::{Args, Subcommand};
 use std::io::{IsTerminal, Read, stdin};
@@ -61,7 +63,9 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SecretArgs) -> Resu
 
 async fn put(client: &Client, global: &GlobalArgs, args: PutArgs) -> Result<u8> {
     let value = value(&args.name, args.file.as_deref()).await?;
-    let response = client.put_secret(&args.name, value.expose(), false).await?;
+    let response = client
+        .upload(op::PutSecret::new(&args.name).if_changed(false), full_body(value.expose()))
+        .await?;
     if let Some(view) = global.print_or_parse(response)? {
         print(&format!("{} is now at version {}\n", view.name, view.version))?;
         if view.version > 1 && !view.apps.is_empty() {
@@ -107,7 +111,9 @@ fn read_bounded(from: impl Read) -> Result<Vec<u8>> {
 }
 
 async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let Some(all) = global.print_or_parse(client.secrets().await?)? else { return Ok(0) };
+    let Some(all) = global.print_or_parse(client.call(op::ListSecrets::new()).await?)? else {
+        return Ok(0);
+    };
     let mut table = Table::new(&["NAME", "VERSION", "CHANGED", "APPS"]);
     for view in all.secrets {
         let jobs = view.jobs.iter().map(|job| format!("job:{job}"));
@@ -120,7 +126,7 @@ async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
 }
 
 async fn remove(client: &Client, global: &GlobalArgs, args: &RemoveArgs) -> Result<u8> {
-    let response = client.remove_secret(&args.name, args.force).await?;
+    let response = client.call(op::RemoveSecret::new(&args.name).force(args.force)).await?;
     if let Some(view) = global.print_or_parse(response)? {
         print(&format!("removed {}\n", view.name))?;
         if !view.apps.is_empty() {

@@ -8,10 +8,11 @@ use crate::output::{note, print};
 use crate::table::Table;
 use anyhow::{Context, Result, bail};
 use bramble_core::model::{GroupId, Role, is_user_name};
+use bramble_protocol::native::{PasswordChange, TokenChange, UserUpdate};
 use bramble_protocol::native::{UserView, Users, WhoAmI};
+use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{BufRead, IsTerminal, Read, stdin};
 use std::time::SystemTime;
@@ -112,13 +113,16 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: UserArgs) -> Result
         UserCommand::Ls => list(client, global).await,
         UserCommand::Passwd(args) => passwd(client, global, args.name).await,
         UserCommand::Rm(args) => {
-            client.remove_user(&args.name).await?;
+            client.call(op::RemoveUser::new(&args.name)).await?;
             done(global, &format!("removed user {}\n", args.name))
         }
         UserCommand::Token(args) => token(client, global, args).await,
         UserCommand::RmToken(args) => {
             let owner = token_owner(client, &args.user).await?;
-            client.revoke_token(owner, &args.name).await?;
+            match owner {
+                Some(user) => client.call(op::RevokeToken::new(user, &args.name)).await?,
+                None => client.call(op::RevokeOwnToken::new(&args.name)).await?,
+            };
             done(global, &format!("revoked token {} of user {}\n", args.name, args.user))
         }
     }
@@ -127,15 +131,16 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: UserArgs) -> Result
 /// Returns the owner to name in a token request, or `None` for the caller's own tokens, which do
 /// not require the admin role.
 async fn token_owner<'a>(client: &Client, user: &'a str) -> Result<Option<&'a str>> {
-    let is_self = client.whoami().await?.parse()?.user.as_deref() == Some(user);
+    let is_self =
+        client.call(op::GetCurrentUser::new()).await?.parse()?.user.as_deref() == Some(user);
     Ok((!is_self).then_some(user))
 }
 
 /// Returns the users that the caller is allowed to see.
 async fn users(client: &Client) -> Result<ApiResponse<Users>> {
-    let WhoAmI { user, rights: roles } = client.whoami().await?.parse()?;
+    let WhoAmI { user, rights: roles } = client.call(op::GetCurrentUser::new()).await?.parse()?;
     if user.is_none() || roles.get(&GroupId::root()) == Some(&Role::Admin) {
-        return Ok(client.users().await?);
+        return Ok(client.call(op::ListUsers::new()).await?);
     }
     Ok(client.own_user().await?)
 }
@@ -156,18 +161,20 @@ async fn add(client: &Client, global: &GlobalArgs, args: AddArgs) -> Result<u8> 
             args.name
         );
     }
-    let mut change = json!({});
+    let mut change = UserUpdate::default();
     if !args.rights.is_empty() {
-        change["rights"] = parse_roles(&args.rights)?;
+        change.rights = Some(parse_roles(&args.rights)?);
     } else if !exists {
-        change["rights"] = json!({ "/": "view" });
+        change.rights = Some([("/".into(), Role::View)].into());
     }
     if args.no_password {
-        change["password"] = "".into();
+        change.password = Some(String::new());
     } else if !exists {
-        change["password"] = password(&args.name).await?.into();
+        change.password = Some(password(&args.name).await?);
     }
-    let Some(user) = global.print_or_parse(client.put_user(&args.name, &change).await?)? else {
+    let Some(user) =
+        global.print_or_parse(client.send(op::PutUser::new(&args.name), &change).await?)?
+    else {
         return Ok(0);
     };
     done(global, &format!("{} has roles: {}\n", user.name, format_roles(&user)))
@@ -178,22 +185,21 @@ async fn user(client: &Client, name: &str) -> Result<Option<UserView>> {
     Ok(users.users.into_iter().find(|user| user.name == name))
 }
 
-/// Parses roles such as `operate:/shop` into JSON. The highest role for a group wins.
-fn parse_roles(specs: &[String]) -> Result<Value> {
-    const ROLES: [&str; 3] = ["view", "operate", "admin"];
-    let mut roles: BTreeMap<String, usize> = BTreeMap::new();
+/// Parses roles such as `operate:/shop`. The highest role for a group wins.
+fn parse_roles(specs: &[String]) -> Result<BTreeMap<String, Role>> {
+    let mut roles = BTreeMap::new();
     for spec in specs {
         let (role, group) = spec.split_once(':').unwrap_or((spec, "/"));
-        let Some(role) = ROLES.iter().position(|entry| *entry == role) else {
+        let Ok(role) = serde_json::from_value::<Role>(role.into()) else {
             bail!(
                 "invalid role {spec:?}: expected view, operate or admin, optionally with a \
                  group, such as operate:/shop"
             );
         };
-        let entry = roles.entry(format!("/{}", group.trim_matches('/'))).or_default();
+        let entry = roles.entry(format!("/{}", group.trim_matches('/'))).or_insert(role);
         *entry = role.max(*entry);
     }
-    Ok(roles.into_iter().map(|(group, role)| (group, ROLES[role])).collect())
+    Ok(roles)
 }
 
 /// Validates a user or token name against the API's rules.
@@ -214,19 +220,21 @@ fn format_roles(user: &UserView) -> String {
 }
 
 async fn passwd(client: &Client, global: &GlobalArgs, name: Option<String>) -> Result<u8> {
-    let current_user = client.whoami().await?.parse()?.user;
+    let current_user = client.call(op::GetCurrentUser::new()).await?.parse()?.user;
     let Some(name) = name.filter(|name| Some(name) != current_user.as_ref()) else {
         let Some(current_user) = current_user else { bail!("not logged in; specify a user name") };
-        let mut change = json!({ "password": password(&current_user).await? });
-        change["currentPassword"] = current_password().await?.into();
-        client.update_own_user(&change).await?;
+        let change = PasswordChange {
+            password: password(&current_user).await?,
+            current_password: Some(current_password().await?),
+        };
+        client.send(op::ChangeOwnPassword::new(), &change).await?;
         return done(global, "password changed; run `bramble login` again\n");
     };
     if user(client, &name).await?.is_none() {
         bail!("user '{name}' does not exist. Create it with `bramble user add`");
     }
-    let change = json!({ "password": password(&name).await? });
-    client.put_user(&name, &change).await?;
+    let change = UserUpdate { password: Some(password(&name).await?), ..<_>::default() };
+    client.send(op::PutUser::new(&name), &change).await?;
     done(global, &format!("changed the password of {name}\n"))
 }
 
@@ -267,11 +275,14 @@ async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<
         );
     }
     let owner = token_owner(client, &args.user).await?;
-    let mut body = json!({ "days": args.days });
+    let mut body = TokenChange { days: args.days, current_password: None };
     if args.confirm_password {
-        body["currentPassword"] = current_password().await?.into();
+        body.current_password = Some(current_password().await?);
     }
-    let response = client.create_token(owner, &args.name, &body).await?;
+    let response = match owner {
+        Some(user) => client.send(op::CreateToken::new(user, &args.name), &body).await?,
+        None => client.send(op::CreateOwnToken::new(&args.name), &body).await?,
+    };
     let lifetime = args.days.map(|days| u64::from(days) * DAY_MS);
     if let Some(expires_at) = response.parse().ok().and_then(|token| token.expires_at)
         && lifetime.is_none_or(|lifetime| expires_sooner(&expires_at, lifetime))
@@ -311,15 +322,21 @@ async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn parses_roles_with_optional_groups() {
         let parse =
             |specs: &[&str]| parse_roles(&specs.iter().map(|w| w.to_string()).collect::<Vec<_>>());
-        assert_eq!(parse(&["view"]).expect("valid roles"), json!({"/": "view"}));
-        let both = parse(&["operate:/shop/", "view"]).expect("valid roles");
+        assert_eq!(
+            parse(&["view"]).map(|roles| json!(roles)).expect("valid roles"),
+            json!({"/": "view"})
+        );
+        let both =
+            parse(&["operate:/shop/", "view"]).map(|roles| json!(roles)).expect("valid roles");
         assert_eq!(both, json!({"/": "view", "/shop": "operate"}));
-        let highest = parse(&["operate:/shop", "view:shop"]).expect("valid roles");
+        let highest =
+            parse(&["operate:/shop", "view:shop"]).map(|roles| json!(roles)).expect("valid roles");
         assert_eq!(highest, json!({"/shop": "operate"}));
         for invalid in ["all", "View", "/shop", ""] {
             assert!(parse(&[invalid]).is_err(), "{invalid}");

@@ -2,6 +2,7 @@
 
 use super::args::RepositoryArgs;
 use super::source::Source;
+use crate::api::full_body;
 use crate::api::{Client, ResticOverrides, find_clusters};
 use crate::commands::args::GlobalArgs;
 use crate::commands::data::images::{UploadRejected, progress_bar, upload_image};
@@ -13,6 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use bramble_io::backup::{self, Backup};
 use bramble_protocol::backup::{BackupItem, ItemKind, RepositoryRequest};
 use bramble_protocol::native::{BackupSchedulePatch, RestoreView};
+use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use clap::Args;
 use http::StatusCode;
@@ -95,7 +97,7 @@ pub async fn run(global: &GlobalArgs, args: RestoreArgs) -> Result<u8> {
 }
 
 async fn has_schedule(client: &Client) -> Result<bool> {
-    match client.backup_schedule().await {
+    match client.call(op::GetBackupSchedule::new()).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(false),
         response => Ok(response.map(|_| true)?),
     }
@@ -117,7 +119,7 @@ impl Restore<'_> {
 
     async fn one_volume(&self, global: &GlobalArgs, name_or_id: &str) -> Result<()> {
         // A backup has only names, and its volumes may be gone from the cluster.
-        let name = match self.client.volume(name_or_id, false).await {
+        let name = match self.client.call(op::GetVolume::new(name_or_id).usage(Some(false))).await {
             Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => None,
             response => response?.parse()?.name,
         };
@@ -135,7 +137,9 @@ impl Restore<'_> {
         self.source.check(item)?;
         self.step(item, async |bar| self.volume(item, bar).await).await?;
         if global.json {
-            return print_json(&self.client.volume(name, false).await?.json);
+            return print_json(
+                &self.client.call(op::GetVolume::new(name).usage(Some(false))).await?.json,
+            );
         }
         print(&format!("restored {name} as of {}\n", self.made_at()))
     }
@@ -145,7 +149,11 @@ impl Restore<'_> {
         // The new cluster has no use for the old one's keys.
         let state =
             backup::write(&Backup { ca_key: None, join_token: None, ..self.source.state.clone() })?;
-        let plan = self.client.restore_state(&state, &args.node_map, true).await?.parse()?;
+        let plan = self
+            .client
+            .upload(op::RestoreState::new().node(&args.node_map).dry_run(true), full_body(&state))
+            .await?
+            .parse()?;
         self.check_old_masters().await?;
         ensure!(
             plan.missing.is_empty() || plan.has_apps || args.skip_host_dirs,
@@ -168,7 +176,14 @@ impl Restore<'_> {
                     .await?;
                 }
             }
-            let plan = self.client.restore_state(&state, &args.node_map, false).await?.parse()?;
+            let plan = self
+                .client
+                .upload(
+                    op::RestoreState::new().node(&args.node_map).dry_run(false),
+                    full_body(&state),
+                )
+                .await?
+                .parse()?;
             let mut failures = Vec::new();
             for name in &plan.pending_volumes {
                 match self.items(ItemKind::Volume).find(|item| item.name == *name) {
@@ -252,8 +267,10 @@ impl Restore<'_> {
 
     /// Loads the images that the cluster lacks, and describes those that no node accepts.
     async fn images(&self, may_be_newer: bool) -> Result<Vec<String>> {
-        let (present, agents) =
-            (self.client.images().await?.parse()?, self.client.agents().await?.parse()?);
+        let (present, agents) = (
+            self.client.call(op::ListImages::new()).await?.parse()?,
+            self.client.call(op::ListAgents::new()).await?.parse()?,
+        );
         let is_present = |item: &&BackupItem| {
             present.iter().any(|image| {
                 image.reference == item.name
@@ -273,7 +290,7 @@ impl Restore<'_> {
                         self.source.archive(self.client, item, &ProgressBar::hidden()).await?;
                     match unless_interrupted(upload_image(
                         self.client,
-                        &[("agent", agent)],
+                        op::LoadImage::new().agent(agent),
                         archive,
                         bar,
                     ))
@@ -297,7 +314,10 @@ impl Restore<'_> {
     async fn directory(&self, item: &BackupItem, agent: &str, bar: &ProgressBar) -> Result<()> {
         if item.is_archive {
             let archive = self.source.archive(self.client, item, bar).await?;
-            return Ok(self.client.restore_directory(agent, &item.name, archive).await?);
+            self.client
+                .upload(op::RestoreDirectory::new().agent(agent).path(&item.name), archive)
+                .await?;
+            return Ok(());
         }
         let request =
             RepositoryRequest::RestoreDirectory { item: item.clone(), agent: agent.into() };
@@ -306,9 +326,18 @@ impl Restore<'_> {
 
     async fn pending_volume(&self, item: &BackupItem) -> Result<()> {
         // An interrupted restore may have sent the data, and the apps may have used it since.
-        let _may_have_failed =
-            follow(self.client, self.client.volume(&item.name, false).await?.parse()?).await;
-        if self.client.volume(&item.name, false).await?.parse()?.awaits_restore {
+        let _may_have_failed = follow(
+            self.client,
+            self.client.call(op::GetVolume::new(&item.name).usage(Some(false))).await?.parse()?,
+        )
+        .await;
+        if self
+            .client
+            .call(op::GetVolume::new(&item.name).usage(Some(false)))
+            .await?
+            .parse()?
+            .awaits_restore
+        {
             self.step(item, async |bar| self.volume(item, bar).await).await?;
         }
         Ok(())
@@ -318,8 +347,12 @@ impl Restore<'_> {
         let send = async {
             let begun = if item.is_archive {
                 self.client
-                    .import_volume(&item.name, self.source.archive(self.client, item, bar).await?)
+                    .upload(
+                        op::ImportVolume::new(&item.name),
+                        self.source.archive(self.client, item, bar).await?,
+                    )
                     .await?
+                    .parse()?
             } else {
                 self.client
                     .use_repository(

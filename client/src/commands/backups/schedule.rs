@@ -11,6 +11,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use bramble_core::model::PlainVolumeCopy;
 use bramble_protocol::backup::{RepositoryRequest, StoredBackup};
 use bramble_protocol::native::{BackupSchedulePatch, BackupScheduleView};
+use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
 use http::StatusCode;
 use std::path::PathBuf;
@@ -82,20 +83,23 @@ pub(in crate::commands) async fn run(
 ) -> Result<u8> {
     let set_paused = async |paused| {
         client
-            .change_backup_schedule(&BackupSchedulePatch { paused: Some(paused), ..<_>::default() })
+            .send(
+                op::ChangeBackupSchedule::new(),
+                &BackupSchedulePatch { paused: Some(paused), ..<_>::default() },
+            )
             .await
     };
     let response = match args.command {
-        None => client.backup_schedule().await?,
+        None => client.call(op::GetBackupSchedule::new()).await?,
         Some(BackupsCommand::Schedule(args)) => schedule(client, &args).await?,
         Some(BackupsCommand::Run) => back_up_now(client).await?,
         Some(BackupsCommand::Ls) => return list(client, global).await.map(|()| 0),
         Some(command @ (BackupsCommand::Pause | BackupsCommand::Resume)) => {
-            client.backup_schedule().await?;
+            client.call(op::GetBackupSchedule::new()).await?;
             set_paused(matches!(command, BackupsCommand::Pause)).await?
         }
         Some(BackupsCommand::Unschedule) => {
-            client.remove_backup_schedule().await?;
+            client.call(op::RemoveBackupSchedule::new()).await?;
             note!("removed the schedule. The backups remain in the repository");
             return Ok(0);
         }
@@ -105,7 +109,7 @@ pub(in crate::commands) async fn run(
 
 async fn schedule(client: &Client, args: &ScheduleArgs) -> Result<ApiResponse<BackupScheduleView>> {
     let (access, options) = (args.restic.patch()?, args.content.options());
-    let is_new = match client.backup_schedule().await {
+    let is_new = match client.call(op::GetBackupSchedule::new()).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => true,
         response => !response?.parse()?.has_passphrase,
     };
@@ -137,7 +141,7 @@ async fn schedule(client: &Client, args: &ScheduleArgs) -> Result<ApiResponse<Ba
         paused: is_new.then_some(false),
         ..access
     };
-    let response = client.change_backup_schedule(&patch).await?;
+    let response = client.send(op::ChangeBackupSchedule::new(), &patch).await?;
     if has_passphrase {
         note!(
             "Keep the passphrase and the file with restic's variables outside the cluster. No restore is possible without them."
@@ -152,7 +156,7 @@ async fn schedule(client: &Client, args: &ScheduleArgs) -> Result<ApiResponse<Ba
 }
 
 async fn back_up_now(client: &Client) -> Result<ApiResponse<BackupScheduleView>> {
-    let (mut response, mut shown) = (client.request_backup().await?, None);
+    let (mut response, mut shown) = (client.call(op::RequestBackup::new()).await?, None);
     loop {
         let view = response.parse()?;
         match view.last_error {
@@ -167,7 +171,7 @@ async fn back_up_now(client: &Client) -> Result<ApiResponse<BackupScheduleView>>
             shown = Some(step);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        response = with_retries(|| client.backup_schedule()).await?;
+        response = with_retries(|| client.call(op::GetBackupSchedule::new())).await?;
     }
 }
 

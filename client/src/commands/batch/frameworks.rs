@@ -6,6 +6,7 @@ use crate::output::print;
 use crate::table::Table;
 use anyhow::Result;
 use bramble_protocol::native::{Amounts, FrameworkTaskView, Quota, RoleUpdate, RoleView};
+use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
 
 #[derive(Args, Debug)]
@@ -102,7 +103,8 @@ fn cells(amounts: Amounts) -> [String; 2] {
 pub async fn frameworks(client: &Client, global: &GlobalArgs, args: FrameworksArgs) -> Result<u8> {
     match args.command {
         None => {
-            let Some(all) = global.print_or_parse(client.frameworks().await?)? else {
+            let Some(all) = global.print_or_parse(client.call(op::ListFrameworks::new()).await?)?
+            else {
                 return Ok(0);
             };
             let mut table =
@@ -123,7 +125,9 @@ pub async fn frameworks(client: &Client, global: &GlobalArgs, args: FrameworksAr
             table.sorted().print()?;
         }
         Some(FrameworksCommand::Tasks { framework }) => {
-            let Some(found) = global.print_or_parse(client.framework(&framework).await?)? else {
+            let Some(found) =
+                global.print_or_parse(client.call(op::GetFramework::new(&framework)).await?)?
+            else {
                 return Ok(0);
             };
             let mut table =
@@ -143,15 +147,17 @@ pub async fn frameworks(client: &Client, global: &GlobalArgs, args: FrameworksAr
             table.print()?;
         }
         Some(FrameworksCommand::Kill { task, framework }) => {
-            if let Some(task) = global
-                .print_or_parse(client.kill_framework_task(&task, framework.as_deref()).await?)?
-            {
+            if let Some(task) = global.print_or_parse(
+                client
+                    .call(op::KillFrameworkTask::new().id(&task).framework(framework.as_deref()))
+                    .await?,
+            )? {
                 print(&format!("killing task {} of framework {}\n", task.id, task.framework))?;
             }
         }
         Some(FrameworksCommand::Teardown { framework }) => {
             if let Some(removed) =
-                global.print_or_parse(client.remove_framework(&framework).await?)?
+                global.print_or_parse(client.call(op::TearDownFramework::new(&framework)).await?)?
             {
                 print(&format!(
                     "removed framework {}; tasks killed: {}\n",
@@ -165,7 +171,7 @@ pub async fn frameworks(client: &Client, global: &GlobalArgs, args: FrameworksAr
 
 /// Prints the state of the framework tasks with this ID. Returns `false` if there is none.
 pub(crate) async fn explain(client: &Client, global: &GlobalArgs, id: &str) -> Result<bool> {
-    let response = client.framework_tasks(Some(id)).await.ok();
+    let response = client.call(op::ListFrameworkTasks::new().id(Some(id))).await.ok();
     let Some(response) = response.filter(|response| response.json.get(0).is_some()) else {
         return Ok(false);
     };
@@ -179,11 +185,17 @@ pub(crate) async fn explain(client: &Client, global: &GlobalArgs, id: &str) -> R
 
 pub async fn roles(client: &Client, global: &GlobalArgs, args: RolesArgs) -> Result<u8> {
     let (role, update) = match args.command {
-        None => return print_roles(global.print_or_parse(client.roles().await?)?),
+        None => {
+            return print_roles(global.print_or_parse(client.call(op::ListRoles::new()).await?)?);
+        }
         Some(RolesCommand::Reset { role }) => (role, RoleUpdate::default()),
         Some(RolesCommand::Set(SetArgs { role, settings: new })) => {
-            let current =
-                client.roles().await?.parse()?.into_iter().find(|other| other.name == role);
+            let current = client
+                .call(op::ListRoles::new())
+                .await?
+                .parse()?
+                .into_iter()
+                .find(|other| other.name == role);
             let (weight, old, mounts) = current
                 .map(|current| (Some(current.weight), current.quota, current.mounts))
                 .unwrap_or_default();
@@ -198,7 +210,9 @@ pub async fn roles(client: &Client, global: &GlobalArgs, args: RolesArgs) -> Res
         }
     };
     print_roles(
-        global.print_or_parse(client.put_role(&role, &update).await?)?.map(|role| vec![role]),
+        global
+            .print_or_parse(client.send(op::PutRole::new(&role), &update).await?)?
+            .map(|role| vec![role]),
     )
 }
 

@@ -6,6 +6,7 @@ use crate::output::{note, print, print_json};
 use anyhow::{Context, Result, bail};
 use bramble_protocol::chronos::string_list;
 use bramble_protocol::native::JobSummary;
+use bramble_protocol::operations as op;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -15,15 +16,21 @@ pub async fn deploy(client: &Client, global: &GlobalArgs, jobs: &[Value]) -> Res
     let mut ordered: Vec<&Value> = jobs.iter().collect();
     if jobs.len() > 1 {
         for job in jobs {
-            client.validate_job(name_of(job), job).await.with_context(|| context(job))?;
+            client
+                .send_definition(op::PutJob::new(name_of(job)).dry_run(true), job)
+                .await
+                .with_context(|| context(job))?;
         }
-        let existing = client.jobs().await?.with_subject("job list").parse()?;
+        let existing = client.call(op::ListJobs::new()).await?.with_subject("job list").parse()?;
         ordered = sort_by_dependencies(jobs, &existing)?;
     }
     for job in ordered {
-        let response = client.put_job(name_of(job), job).await.with_context(|| context(job))?;
+        let response = client
+            .send_definition(op::PutJob::new(name_of(job)), job)
+            .await
+            .with_context(|| context(job))?;
         let saved = response.parse().unwrap_or_default();
-        if !saved.schedule.is_empty() && saved.next.is_none() && !saved.disabled {
+        if !saved.job.schedule.is_empty() && saved.job.next.is_none() && !saved.job.disabled {
             note!(
                 "warning: job {} has no scheduled runs left and only runs on demand",
                 name_of(job)
@@ -40,11 +47,14 @@ pub async fn deploy(client: &Client, global: &GlobalArgs, jobs: &[Value]) -> Res
 
 /// Validates jobs, and prints whether each would be created or replaced.
 pub async fn dry_run(client: &Client, global: &GlobalArgs, jobs: &[Value]) -> Result<u8> {
-    let existing = client.jobs().await?.with_subject("job list").parse()?;
+    let existing = client.call(op::ListJobs::new()).await?.with_subject("job list").parse()?;
     let mut changes = Vec::new();
     for job in sort_by_dependencies(jobs, &existing)? {
         let name = name_of(job);
-        client.validate_job(name, job).await.with_context(|| format!("job {name}"))?;
+        client
+            .send_definition(op::PutJob::new(name).dry_run(true), job)
+            .await
+            .with_context(|| format!("job {name}"))?;
         let exists = existing.iter().any(|other| other.name == name);
         changes.push((name, if exists { "replace" } else { "create" }));
     }

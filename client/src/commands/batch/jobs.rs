@@ -7,7 +7,9 @@ use crate::commands::workloads::logs;
 use crate::output::{print, print_json};
 use crate::table::{Table, age};
 use anyhow::{Context, Result, bail};
+use bramble_protocol::native::JobPatch;
 use bramble_protocol::native::{JobDetails, JobSummary, RunView};
+use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use clap::{Args, Subcommand};
 use http::StatusCode;
@@ -92,7 +94,7 @@ pub enum JobCommand {
 
 /// Runs `bramble jobs`.
 pub async fn list(client: &Client, global: &GlobalArgs, args: JobsArgs) -> Result<u8> {
-    let jobs = client.jobs().await?.parse()?;
+    let jobs = client.call(op::ListJobs::new()).await?.parse()?;
     let visible = jobs.iter().filter(|job| args.all || !job.single);
     if global.json {
         print_json(&serde_json::to_value(visible.collect::<Vec<_>>())?)?;
@@ -171,7 +173,11 @@ pub async fn run(client: &Client, global: &GlobalArgs, command: JobCommand) -> R
     match command {
         JobCommand::Run { job, detach, arguments } => {
             let arguments = quoted(&arguments)?;
-            let mut run = runs::start(global, client.start_run(&job, &arguments)).await?;
+            let mut run = runs::start(
+                global,
+                client.call(op::StartRun::new(&job).arguments(Some(&arguments))),
+            )
+            .await?;
             if !detach {
                 return run.follow(client).await;
             }
@@ -191,26 +197,28 @@ pub async fn run(client: &Client, global: &GlobalArgs, command: JobCommand) -> R
             // Check that the job exists first, because the Chronos endpoint reports an unknown job
             // as a bad request.
             runs::details(client, &job).await?;
-            print_json(&client.job_definition(&job).await?.json)?;
+            print_json(&client.call(op::ChronosGetJob::new(&job)).await?.json)?;
             Ok(0)
         }
         JobCommand::Disable { job } => set_disabled(client, global, &job, true).await,
         JobCommand::Enable { job } => set_disabled(client, global, &job, false).await,
         JobCommand::Kill { job } => {
-            client.kill_runs(&job).await?;
+            client.call(op::StopRuns::new(&job)).await?;
             print("killed\n")?;
             Ok(0)
         }
         JobCommand::Rm { job } => {
-            let before = client.jobs().await?.parse()?;
-            client.remove_job(&job).await?;
+            let before = client.call(op::ListJobs::new()).await?.parse()?;
+            client.call(op::RemoveJob::new(&job)).await?;
             print("removed\n")?;
             let was_dependent = |other: &&JobSummary| {
                 before.iter().any(|candidate| {
                     candidate.name == other.name && candidate.parents.contains(&job)
                 })
             };
-            for other in client.jobs().await?.parse()?.iter().filter(was_dependent) {
+            for other in
+                client.call(op::ListJobs::new()).await?.parse()?.iter().filter(was_dependent)
+            {
                 print(&format!(
                     "{} depended on this job and now starts {}\n",
                     other.name,
@@ -228,7 +236,7 @@ async fn set_disabled(
     job: &str,
     disabled: bool,
 ) -> Result<u8> {
-    let response = client.set_job_disabled(job, disabled).await?;
+    let response = client.send(op::ChangeJob::new(job), &JobPatch { disabled }).await?;
     if global.json {
         print_json(&response.json)?
     } else {
@@ -301,7 +309,7 @@ async fn history(
 
 /// Prints a job's scheduling status. Returns `false` if the job does not exist.
 pub(crate) async fn explain(client: &Client, global: &GlobalArgs, job: &str) -> Result<bool> {
-    let response = match client.job(job).await {
+    let response = match client.call(op::GetJob::new(job)).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => return Ok(false),
         response => response?,
     };

@@ -1,14 +1,14 @@
 //! Follows a job run: streams its output and reports its result.
 
-use crate::api::{ApiResponse, Client, ClientError, compat, encode, with_retries};
+use crate::api::{ApiResponse, Client, ClientError, compat, with_retries};
 use crate::commands::args::GlobalArgs;
 use crate::commands::workloads::{exec, logs};
 use crate::output::{note, print_json};
 use crate::signals::ShutdownSignals;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use bramble_core::model::ExitReason;
 use bramble_protocol::native::{JobDetails, RunStarted, RunView};
-use http::Method;
+use bramble_protocol::operations as op;
 use std::time::Duration;
 
 /// Interval between status checks of a run.
@@ -20,15 +20,9 @@ pub const EXIT_NO_RUN: u8 = 125;
 const EXIT_KILLED: u8 = 128 + 9;
 const EXIT_INTERRUPTED: u8 = 128 + 2;
 
-/// Returns the API path of a job.
-pub fn path(job: &str) -> String {
-    format!("/v1/bramble/jobs/{}", encode(job))
-}
-
 /// Fetches a job and its runs.
 pub async fn details(client: &Client, job: &str) -> Result<JobDetails> {
-    let response = client.get(&path(job)).await?;
-    serde_json::from_value(response).context("failed to parse the response")
+    client.call(op::GetJob::new(job)).await?.parse()
 }
 
 /// Starts a run with `start`. Ctrl-C is caught before the request is sent, because it would otherwise
@@ -79,8 +73,7 @@ impl Attachment {
                 () = self.signals.received() => {}
             }
         }
-        let run_path = format!("{}/runs?run={}", path(&started.job), encode(&started.run));
-        client.call(Method::DELETE, &run_path, None).await?;
+        client.call(op::StopRuns::new(&started.job).run(Some(&started.run))).await?;
         note!("run stopped");
         Ok(EXIT_INTERRUPTED)
     }
@@ -89,12 +82,9 @@ impl Attachment {
 async fn follow(client: &Client, started: &RunStarted, mut input: Option<RunInput>) -> Result<u8> {
     let mut printed: Option<String> = None;
     let mut last_reported = (0, String::new());
-    let path = path(&started.job);
     loop {
         // Retry, because the run continues during a leader election.
-        let response = with_retries(|| client.get(&path)).await?;
-        let details: JobDetails =
-            serde_json::from_value(response).context("failed to parse the response")?;
+        let details = with_retries(|| client.call(op::GetJob::new(&started.job))).await?.parse()?;
         let Some(run) = details.runs.into_iter().find(|run| run.id == started.run) else {
             note!("the run no longer exists");
             return Ok(EXIT_NO_RUN);

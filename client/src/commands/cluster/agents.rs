@@ -6,6 +6,7 @@ use crate::commands::args::GlobalArgs;
 use crate::table::Table;
 use anyhow::{Result, bail};
 use bramble_protocol::native::{AgentPatch, AgentView};
+use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
 
 #[derive(Args, Debug)]
@@ -89,17 +90,17 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: AgentsArgs) -> Resu
     if patch == AgentPatch::default() {
         bail!("nothing to change: specify attributes or roles");
     }
-    show(global, client.update_agent(&agent, &patch).await?.into_list())
+    show(global, client.send(op::ChangeAgent::new(&agent), &patch).await?.into_list())
 }
 
 async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    show(global, client.agents().await?)
+    show(global, client.call(op::ListAgents::new()).await?)
 }
 
 async fn devices(client: &Client, global: &GlobalArgs, agent: Option<String>) -> Result<u8> {
     let response = match agent {
-        None => client.agents().await?,
-        Some(agent) => client.agent(&agent).await?.into_list(),
+        None => client.call(op::ListAgents::new()).await?,
+        Some(agent) => client.call(op::GetAgent::new(&agent)).await?.into_list(),
     };
     let Some(agents) = global.print_or_parse(response)? else { return Ok(0) };
     let mut table = Table::new(&["AGENT", "DEVICE", "ALIASES", "TASKS"]);

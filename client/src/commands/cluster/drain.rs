@@ -7,6 +7,7 @@ use crate::output::{print, print_json};
 use crate::table::Table;
 use anyhow::Result;
 use bramble_protocol::native::{DrainTask, DrainView};
+use bramble_protocol::operations as op;
 use clap::Args;
 use std::time::{Duration, Instant};
 
@@ -38,12 +39,10 @@ pub struct UndrainArgs {
 }
 
 pub async fn drain(client: &Client, global: &GlobalArgs, args: DrainArgs) -> Result<u8> {
-    let options = [
-        args.move_volumes.then_some("moveVolumes"),
-        args.kill_framework_tasks.then_some("killFrameworkTasks"),
-    ];
-    let mut response =
-        client.drain(&args.agent, &Vec::from_iter(options.into_iter().flatten())).await?;
+    let drain = op::DrainAgent::new(&args.agent)
+        .move_volumes(args.move_volumes)
+        .kill_framework_tasks(args.kill_framework_tasks);
+    let mut response = client.call(drain).await?;
     if !args.wait {
         return show(global, response);
     }
@@ -64,7 +63,7 @@ pub async fn drain(client: &Client, global: &GlobalArgs, args: DrainArgs) -> Res
             return Err(ClientError::TimedOut { seconds: args.timeout, message }.into());
         }
         tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
-        response = client.drain_status(&args.agent).await?;
+        response = client.call(op::GetDrain::new(&args.agent)).await?;
     }
     if global.json {
         print_json(&response.json)?;
@@ -73,7 +72,7 @@ pub async fn drain(client: &Client, global: &GlobalArgs, args: DrainArgs) -> Res
 }
 
 pub async fn undrain(client: &Client, global: &GlobalArgs, args: UndrainArgs) -> Result<u8> {
-    show(global, client.undrain(&args.agent).await?)
+    show(global, client.call(op::UndrainAgent::new(&args.agent)).await?)
 }
 
 fn show(global: &GlobalArgs, response: ApiResponse<DrainView>) -> Result<u8> {

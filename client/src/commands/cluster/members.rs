@@ -7,6 +7,7 @@ use crate::output::print;
 use crate::table::{Table, age};
 use anyhow::{Result, bail};
 use bramble_protocol::native::{MasterView, RemovedNode};
+use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
 use std::io::{IsTerminal, Write};
 
@@ -39,7 +40,9 @@ enum TokenCommand {
 }
 
 pub async fn masters(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let Some(masters) = global.print_or_parse(client.masters().await?)? else { return Ok(0) };
+    let Some(masters) = global.print_or_parse(client.call(op::ListMasters::new()).await?)? else {
+        return Ok(0);
+    };
     masters_table(&masters).print()?;
     print(&duplicate_name_notes(&masters))?;
     Ok(0)
@@ -86,7 +89,8 @@ pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> R
         bail!("nothing was removed. Use --yes to skip the confirmation");
     }
     volumes.move_away(client).await?;
-    let Some(removed) = global.print_or_parse(client.remove_node(&args.node, args.force).await?)?
+    let Some(removed) = global
+        .print_or_parse(client.call(op::RemoveNode::new(&args.node).force(args.force)).await?)?
     else {
         return Ok(0);
     };
@@ -130,8 +134,8 @@ fn confirm(node: &str) -> Result<bool> {
 
 pub async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<u8> {
     let response = match args.command {
-        None => client.join_token().await?,
-        Some(TokenCommand::Rotate) => client.rotate_join_token().await?,
+        None => client.call(op::GetJoinToken::new()).await?,
+        Some(TokenCommand::Rotate) => client.call(op::RotateJoinToken::new()).await?,
     };
     let Some(token) = global.print_or_parse(response)? else { return Ok(0) };
     print(&format!("{}\n", token.token))?;

@@ -7,6 +7,7 @@ use crate::table::Table;
 use anyhow::{Result, bail};
 use bramble_core::model::{TunnelDevice, TunnelState};
 use bramble_protocol::native::{NetworkMember, NetworkView, NewNetwork, TunnelNode, Tunnels};
+use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
 use http::StatusCode;
 use serde_json::Value;
@@ -89,12 +90,16 @@ pub async fn run(client: &Client, global: &GlobalArgs, command: NetworkCommand) 
 /// Returns the apps and pods on networks, by id. The map is empty if the server has no networks or
 /// no master responds.
 pub(in crate::commands) async fn members(client: &Client) -> BTreeMap<String, NetworkMember> {
-    let Ok(response) = client.networks_with_members().await else { return BTreeMap::new() };
+    let Ok(response) = client.call(op::ListNetworks::new().members(true)).await else {
+        return BTreeMap::new();
+    };
     response.parse().unwrap_or_default().members
 }
 
 async fn list(client: &Client, global: &GlobalArgs, quiet: bool) -> Result<u8> {
-    let Some(list) = global.print_or_parse(client.networks().await?)? else { return Ok(0) };
+    let Some(list) = global.print_or_parse(client.call(op::ListNetworks::new()).await?)? else {
+        return Ok(0);
+    };
     if quiet {
         print(&list.networks.iter().map(|network| network.name.clone() + "\n").collect::<String>())?
     } else {
@@ -137,7 +142,9 @@ async fn create(client: &Client, global: &GlobalArgs, args: CreateArgs) -> Resul
     let labels = args.labels.iter().map(|label| label.split_once('=').unwrap_or((label, "")));
     let labels = labels.map(|(key, value)| (key.into(), value.into())).collect();
     let network = NewNetwork { name: args.name, internal: args.internal, labels };
-    if let Some(created) = global.print_or_parse(client.create_network(&network).await?)? {
+    if let Some(created) =
+        global.print_or_parse(client.send(op::CreateNetwork::new(), &network).await?)?
+    {
         print(&format!("{}\n", created.name))?;
     }
     Ok(0)
@@ -146,7 +153,7 @@ async fn create(client: &Client, global: &GlobalArgs, args: CreateArgs) -> Resul
 async fn inspect(client: &Client, names: &[String]) -> Result<u8> {
     let (mut found, mut code) = (Vec::new(), 0);
     for name in names {
-        match client.network(name).await {
+        match client.call(op::GetNetwork::new(name)).await {
             Ok(response) => found.push(response.json),
             Err(error) => code = report(error)?,
         }
@@ -158,7 +165,7 @@ async fn inspect(client: &Client, names: &[String]) -> Result<u8> {
 async fn remove(client: &Client, global: &GlobalArgs, names: &[String], force: bool) -> Result<u8> {
     let (mut removed, mut code) = (Vec::new(), 0);
     for name in names {
-        match client.remove_network(name).await {
+        match client.call(op::RemoveNetwork::new(name)).await {
             Ok(response) if global.json => removed.push(response.json),
             Ok(_) => print(&format!("{name}\n"))?,
             Err(error) if force && error.status() == Some(StatusCode::NOT_FOUND) => {}
@@ -184,7 +191,7 @@ fn report(error: ClientError) -> Result<u8> {
 }
 
 async fn check(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let response = client.check_tunnels().await?;
+    let response = client.call(op::CheckTunnels::new()).await?;
     let tunnels = response.parse()?;
     if global.json {
         print_json(&response.json)?

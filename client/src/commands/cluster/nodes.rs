@@ -7,6 +7,7 @@ use crate::table::Table;
 use anyhow::Result;
 use bramble_core::model::HostAlert;
 use bramble_protocol::native::{AgentView, MasterView};
+use bramble_protocol::operations as op;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -61,8 +62,8 @@ impl Node {
 
 /// Returns all nodes, sorted by name.
 pub(crate) async fn fetch(client: &Client) -> Result<Vec<Node>> {
-    let masters = client.masters().await?.parse()?;
-    let agents = client.agents().await?.with_subject("agent list").parse()?;
+    let masters = client.call(op::ListMasters::new()).await?.parse()?;
+    let agents = client.call(op::ListAgents::new()).await?.with_subject("agent list").parse()?;
     let mut nodes = BTreeMap::new();
     for master in masters {
         let (id, name) = (master.id.clone(), master.name.clone());

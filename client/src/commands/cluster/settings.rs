@@ -7,6 +7,7 @@ use crate::table::Table;
 use anyhow::Result;
 use bramble_core::model::{DEFAULT_API_PORT, Ipv4Cidr};
 use bramble_protocol::native::LocalNode;
+use bramble_protocol::operations as op;
 use clap::Args;
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -44,11 +45,14 @@ fn is_public(range: Ipv4Cidr) -> bool {
 
 /// Returns whether the node that the client talks to is affected by `api-port`.
 async fn follows_cluster_port(client: &Client, node: Option<&str>) -> bool {
-    let (config, own) = tokio::join!(client.get("/config"), client.local_node());
+    let (config, own) =
+        tokio::join!(client.get(op::GetConfig::new()), client.call(op::GetLocalNode::new()));
     let Some(LocalNode { name, .. }) = own.ok().and_then(|own| own.parse().ok()) else {
         return false;
     };
-    let port = async |node| Some(client.settings(node).await.ok()?.json["api-port"].clone());
+    let port = async |node| {
+        Some(client.call(op::GetSettings::new().node(node)).await.ok()?.json["api-port"].clone())
+    };
     let is_named = match node {
         Some(node) => node == name,
         // A port that was set for this node takes precedence.
@@ -73,7 +77,7 @@ async fn wait_until_applied(
         if let Some(port) = port.filter(|_| client.is_local()) {
             bramble_io::connect(&format!("127.0.0.1:{port}")).await.ok()?;
         }
-        let mut agents = client.agents().await.ok()?.parse().ok()?;
+        let mut agents = client.call(op::ListAgents::new()).await.ok()?.parse().ok()?;
         agents.retain(|agent| agent.reachable && node.is_none_or(|name| name == agent.name));
         agents.retain(|agent| {
             agent.hardware.is_none()
@@ -100,7 +104,8 @@ async fn wait_until_applied(
 
 /// Names the permissions for which a node's own configuration replaces the values in `settings`.
 async fn report_overrides(client: &Client, node: &str, settings: &Value) {
-    let agents = client.agents().await.ok().and_then(|response| response.parse().ok());
+    let agents =
+        client.call(op::ListAgents::new()).await.ok().and_then(|response| response.parse().ok());
     let mut agents = agents.iter().flatten();
     let Some(agent) = agents.find(|agent| agent.name == node && agent.hardware.is_some()) else {
         return;
@@ -132,9 +137,14 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SettingsArgs) -> Re
         args.changes.iter().rfind(|(name, _)| name == setting)?.1.trim().parse().ok()
     });
     let response = if args.changes.is_empty() {
-        client.settings(node).await?
+        client.call(op::GetSettings::new().node(node)).await?
     } else {
-        client.update_settings(&Value::from_iter(args.changes), node, args.force).await?
+        client
+            .send(
+                op::ChangeSettings::new().node(node).force(args.force),
+                &args.changes.into_iter().collect(),
+            )
+            .await?
     };
     let moved = new_port.filter(|_| moves_api).map(|port| client.at_port(port));
     wait_until_applied(
@@ -156,10 +166,13 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SettingsArgs) -> Re
     if let Some(node) = node.filter(|_| allows == [None; 2]) {
         report_overrides(client, node, &response.json).await;
     }
-    let Some(settings) = global.print_or_parse(response)? else { return Ok(0) };
+    if global.json {
+        return crate::output::print_json(&response.json).map(|()| 0);
+    }
     let mut table = Table::new(&["SETTING", "VALUE"]);
-    for (name, value) in settings {
-        table.row(vec![name, value.as_str().unwrap_or_default().into()]);
+    // The JSON has the settings in the order of the reference.
+    for (name, value) in response.json.as_object().into_iter().flatten() {
+        table.row(vec![name.clone(), value.as_str().unwrap_or_default().into()]);
     }
     print(&table.render())?;
     Ok(0)

@@ -10,6 +10,7 @@ use crate::table::{Table, age};
 use anyhow::Result;
 use bramble_core::alerts::AlertKind;
 use bramble_protocol::native::{LocalNode, MasterView};
+use bramble_protocol::operations as op;
 
 /// Maximum number of apps listed; degraded apps come first.
 const APPS_SHOWN: usize = 15;
@@ -17,9 +18,9 @@ const APPS_SHOWN: usize = 15;
 const UNREACHABLE_AFTER_S: u64 = 5;
 
 pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let mut response = client.status().await?;
+    let mut response = client.call(op::GetStatus::new()).await?;
     // The leader serves the status, so its fields about "this node" describe the leader.
-    let local = client.local_node().await.ok();
+    let local = client.call(op::GetLocalNode::new()).await.ok();
     if let Some(LocalNode { name, version: Some(version), uptime_seconds: Some(uptime), .. }) =
         local.and_then(|local| local.parse().ok())
         && response.json.is_object()
@@ -29,7 +30,8 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
         response.json["uptimeSeconds"] = uptime.into();
     }
     let Some(status) = global.print_or_parse(response)? else { return Ok(0) };
-    let masters = client.masters().await.ok().and_then(|response| response.parse().ok());
+    let masters =
+        client.call(op::ListMasters::new()).await.ok().and_then(|response| response.parse().ok());
     let mut summary = format!(
         "cluster  {}\nnode     {} (bramble {}, up {})\nleader   {}\n",
         status.cluster.as_deref().unwrap_or("not bootstrapped yet"),
@@ -67,8 +69,13 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
     if let Some(verdict) = &status.verdict {
         out += &format!("\n{verdict}\n");
     }
-    let waiting: Vec<String> =
-        client.rollouts().await?.parse()?.iter().flat_map(wait::promotion_prompts).collect();
+    let waiting: Vec<String> = client
+        .call(op::ListDeployments::new())
+        .await?
+        .parse()?
+        .iter()
+        .flat_map(wait::promotion_prompts)
+        .collect();
     if !waiting.is_empty() {
         out += &format!("\nawaiting promotion\n  {}\n", waiting.join("\n  "));
     }

@@ -1,15 +1,15 @@
 //! `load` and `images`: upload, list and remove container images.
 
-use crate::api::{Body, Client, encode, response_error};
+use crate::api::{Body, Client};
 use crate::commands::args::GlobalArgs;
 use crate::output::{note, print, print_json};
 use crate::table::{Table, age, size};
 use anyhow::{Context, Result, bail};
 use bramble_protocol::native::{ImageView, LoadLine};
+use bramble_protocol::operations as op;
 use bytes::{Bytes, BytesMut};
 use clap::{Args, Subcommand};
 use futures_util::StreamExt;
-use http::Method;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -113,33 +113,22 @@ async fn load_once(client: &Client, args: &LoadArgs) -> Result<Vec<ImageView>> {
     };
     let bar = progress_bar(bytes);
     let file = args.file.file_name().filter(|_| !stdin).map(|name| name.to_string_lossy());
-    let query = [
-        ("agent", args.agent.as_deref()),
-        ("name", args.name.as_deref()),
-        ("file", file.as_deref()),
-    ];
-    let images = upload_image(client, &query, body, &bar).await;
+    let load = op::LoadImage::new()
+        .agent(args.agent.as_deref())
+        .name(args.name.as_deref())
+        .file(file.as_deref());
+    let images = upload_image(client, load, body, &bar).await;
     bar.finish_and_clear();
     images
 }
 
-/// Loads an archive, with the query parameters that have a value.
 pub(crate) async fn upload_image(
     client: &Client,
-    query: &[(&str, Option<&str>)],
+    load: op::LoadImage,
     archive: Body,
     bar: &ProgressBar,
 ) -> Result<Vec<ImageView>> {
-    let query: Vec<String> = query
-        .iter()
-        .filter_map(|(key, value)| Some(format!("{key}={}", encode((*value)?))))
-        .collect();
-    let path = format!("/v1/bramble/images?{}", query.join("&"));
-    let response =
-        client.open(Method::POST, &path, &[("Content-Type", "application/x-tar")], archive).await?;
-    if !response.status().is_success() {
-        return Err(response_error(response).await.into());
-    }
+    let response = client.stream(load, &[("Content-Type", crate::api::BINARY)], archive).await?;
     follow(response.into_body(), bar).await
 }
 
@@ -207,8 +196,10 @@ pub(crate) async fn follow(
 pub async fn run(client: &Client, global: &GlobalArgs, args: ImagesArgs) -> Result<u8> {
     let response = match args.command {
         None => return list(client, global).await,
-        Some(ImagesCommand::Rm { name, force }) => client.remove_image(&name, force).await?,
-        Some(ImagesCommand::Prune) => client.prune_images().await?,
+        Some(ImagesCommand::Rm { name, force }) => {
+            client.call(op::RemoveImage::new(&name).force(force)).await?
+        }
+        Some(ImagesCommand::Prune) => client.call(op::PruneImages::new()).await?,
     };
     let Some(removed) = global.print_or_parse(response)? else { return Ok(0) };
     if removed.is_empty() {
@@ -222,7 +213,9 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: ImagesArgs) -> Resu
 }
 
 async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let Some(images) = global.print_or_parse(client.images().await?)? else { return Ok(0) };
+    let Some(images) = global.print_or_parse(client.call(op::ListImages::new()).await?)? else {
+        return Ok(0);
+    };
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut table = Table::new(&["IMAGE", "DIGEST", "PLATFORM", "SIZE", "AGE", "AGENTS"]);
     for image in images {

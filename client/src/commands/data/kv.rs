@@ -1,17 +1,16 @@
 //! `kv`: reads, writes and watches the keys of the key-value store.
 
-use crate::api::{Client, KeyQuery, with_retries};
+use crate::api::{ApiResult, Client, full_body, with_retries};
 use crate::commands::args::GlobalArgs;
 use crate::output::{escape_line, note, print, write};
 use crate::table::{Table, size};
 use anyhow::{Context, Result, anyhow, bail};
-use bramble_core::command::KeyErrorKind;
 use bramble_core::kv::{VALUE_BYTES_MAX, normalize};
 use bramble_core::model::{KeyAction, check_network_name};
 use bramble_core::validate::resolve_path;
 use bramble_protocol::etcd::{Node, Response};
+use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
-use http::Method;
 use http_body_util::BodyExt;
 use std::io::{IsTerminal, Read, stdin, stdout};
 
@@ -108,15 +107,14 @@ impl KvArgs {
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: KvArgs) -> Result<u8> {
     let space = args.space()?;
-    let query = |key: &str| KeyQuery::new(&space).with("key", Some(key));
-    let call = async |method, query: KeyQuery, value: &[u8]| {
-        let response = client.key(method, &query, value).await;
+    let get = |key: &str| op::GetKey::new().space(&space).key(Some(key));
+    let node_of = |response: ApiResult<Response>| {
         let response = response.with_context(|| format!("key space {space}"))?;
         anyhow::Ok(global.print_or_parse(response)?.and_then(|response| response.node))
     };
     match args.command {
         KvCommand::Get { key } => {
-            match call(Method::GET, query(&key), &[]).await?.map(|node| node.value) {
+            match node_of(client.call(get(&key)).await)?.map(|node| node.value) {
                 // A pipe gets the exact value.
                 Some(Some(value)) if stdout().is_terminal() => print(&format!("{value}\n"))?,
                 Some(Some(value)) => drop(write(value.as_bytes())?),
@@ -125,9 +123,13 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: KvArgs) -> Result<u
             }
         }
         KvCommand::Put { key, value, ttl, if_value, if_absent } => {
-            let query = query(&key).with("ttl", ttl).with("prevValue", if_value);
-            let query = query.with("prevExist", if_absent.then_some(false));
-            if let Some(node) = call(Method::PUT, query, &read_value(value)?).await? {
+            let put = op::PutKey::new()
+                .space(&space)
+                .key(&key)
+                .ttl(ttl)
+                .prev_value(if_value.as_deref())
+                .prev_exist(if_absent.then_some(false));
+            if let Some(node) = node_of(client.upload(put, full_body(&read_value(value)?)).await)? {
                 print(&format!("set {} in {space}\n", path(&node)))?;
             }
         }
@@ -135,11 +137,11 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: KvArgs) -> Result<u
             bail!("the root directory cannot be deleted. Use --all to delete the key space")
         }
         KvCommand::Rm { key: Some(key), recursive, .. } => {
-            let query = query(&key).with("recursive", Some(recursive));
-            let removed = call(Method::DELETE, query, &[]).await;
-            if let Err(error) = &removed
-                && error.root_cause().to_string().starts_with(KeyErrorKind::NotFile.message())
-            {
+            let delete = op::DeleteKey::new().space(&space).key(&key).recursive(recursive);
+            let removed = node_of(client.call(delete).await);
+            let is_directory =
+                async || client.call(get(&key)).await.ok()?.parse().ok()?.node.map(|node| node.dir);
+            if removed.is_err() && !recursive && is_directory().await == Some(true) {
                 bail!("{key} is a directory. Delete it with --recursive");
             }
             if let Some(node) = removed? {
@@ -148,16 +150,14 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: KvArgs) -> Result<u
         }
         KvCommand::Rm { key: None, .. } => {
             if global
-                .print_or_parse(client.remove_key_space(&KeyQuery::new(&space)).await?)?
+                .print_or_parse(client.call(op::RemoveKeySpace::new().space(&space)).await?)?
                 .is_some()
             {
                 print(&format!("removed key space {space}\n"))?;
             }
         }
         KvCommand::Ls { key, recursive } => {
-            if let Some(node) =
-                call(Method::GET, query(&key).with("recursive", Some(recursive)), &[]).await?
-            {
+            if let Some(node) = node_of(client.call(get(&key).recursive(recursive)).await)? {
                 let mut table = Table::new(&["KEY", "TTL", "VALUE"]);
                 add_rows(
                     &mut table,
@@ -170,7 +170,12 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: KvArgs) -> Result<u
             }
         }
         KvCommand::Watch { key } => {
-            watch(client, global, &query(&key).with("recursive", Some(true))).await?
+            watch(
+                client,
+                global,
+                op::WatchKeys::new().space(&space).key(Some(&key)).recursive(true),
+            )
+            .await?
         }
         KvCommand::Spaces => spaces(client, global).await?,
     }
@@ -209,7 +214,9 @@ fn add_rows(table: &mut Table, nodes: &[Node]) {
 }
 
 async fn spaces(client: &Client, global: &GlobalArgs) -> Result<()> {
-    let Some(spaces) = global.print_or_parse(client.key_spaces().await?)? else { return Ok(()) };
+    let Some(spaces) = global.print_or_parse(client.call(op::ListKeySpaces::new()).await?)? else {
+        return Ok(());
+    };
     let mut table = Table::new(&["SPACE", "KEYS", "SIZE", "INDEX"]);
     for space in spaces {
         table.row(vec![
@@ -223,8 +230,11 @@ async fn spaces(client: &Client, global: &GlobalArgs) -> Result<()> {
 }
 
 /// Prints changes until standard output is closed. After a lost connection, continues where it was.
-async fn watch(client: &Client, global: &GlobalArgs, query: &KeyQuery) -> Result<()> {
-    let (mut index, mut body) = client.watch_keys(query).await?;
+async fn watch(client: &Client, global: &GlobalArgs, query: op::WatchKeys) -> Result<()> {
+    let (head, mut body) = client.stream(query.clone(), &[], full_body(&[])).await?.into_parts();
+    let before =
+        head.headers.get("x-etcd-index").and_then(|value| value.to_str().ok()?.parse().ok());
+    let mut index = before.unwrap_or_default();
     loop {
         let mut buffer = Vec::new();
         while let Some(Ok(frame)) = body.frame().await {
@@ -245,8 +255,8 @@ async fn watch(client: &Client, global: &GlobalArgs, query: &KeyQuery) -> Result
                 }
             }
         }
-        let rest = query.clone().with("waitIndex", Some(index + 1));
-        body = with_retries(|| client.watch_keys(&rest)).await?.1;
+        let rest = query.clone().wait_index(Some(index + 1));
+        body = with_retries(|| client.download(rest.clone())).await?;
     }
 }
 

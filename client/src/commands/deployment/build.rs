@@ -8,6 +8,7 @@ use anyhow::{Context, Result, bail};
 use bramble_compose::Build;
 use bramble_core::model::qualified_name;
 use bramble_protocol::native::{ImageView, PlanRequest};
+use bramble_protocol::operations as op;
 use clap::Args;
 use http::StatusCode;
 use serde_json::Value;
@@ -47,7 +48,7 @@ impl Builder<'_> {
         if builds.is_empty() {
             return Ok(());
         }
-        let mut loaded = client.images().await?.parse()?;
+        let mut loaded = client.call(op::ListImages::new()).await?.parse()?;
         let is_due = |build: &&Build| {
             let is_missing = digests(&loaded, build, build.platform.as_deref()).is_empty();
             !self.args.no_build && (self.args.build || build.is_forced || is_missing)
@@ -75,7 +76,7 @@ impl Builder<'_> {
             }
         }
         if tool.is_some() {
-            loaded = client.images().await?.parse()?;
+            loaded = client.call(op::ListImages::new()).await?.parse()?;
         }
         for build in builds {
             let version = if self.dry_run && tool.is_some() && done.contains(&build.image) {
@@ -99,7 +100,7 @@ impl Builder<'_> {
                 bail!("the build context of {} is not a directory: {path}", build.app);
             }
         }
-        match client.plan(&PlanRequest::Apps(apps.into())).await {
+        match client.send(op::PlanDeployment::new(), &PlanRequest::Apps(apps.into())).await {
             // Masters of earlier versions lack the endpoint.
             Err(error) if error.status() != Some(StatusCode::NOT_FOUND) => Err(error.into()),
             _ => Ok(()),

@@ -20,7 +20,9 @@ use crate::output::{note, print, print_json};
 use crate::signals::ShutdownSignals;
 use anyhow::{Context, Result, bail, ensure};
 use bramble_compose::project_id;
+use bramble_protocol::native::PullRequest;
 use bramble_protocol::native::{PullPolicy, VolumeState, VolumeView};
+use bramble_protocol::operations as op;
 use serde_json::json;
 use std::io::{IsTerminal, stdin, stdout};
 
@@ -276,7 +278,7 @@ async fn selected_volumes(
                 _ => !names_services || is_mounted(),
             }
     };
-    let all = client.volume_records().await?.parse()?;
+    let all = client.call(op::ListVolumes::new().usage(Some(false))).await?.parse()?;
     Ok(all.into_iter().filter(is_selected).map(|volume| volume.id).collect())
 }
 
@@ -314,7 +316,11 @@ async fn down(
     }
     // Wiping the group would also delete the retained volumes of services that are not selected.
     let mut removals = Vec::new();
-    let records = if volumes { client.volume_records().await?.parse()? } else { Vec::new() };
+    let records = if volumes {
+        client.call(op::ListVolumes::new().usage(Some(false))).await?.parse()?
+    } else {
+        Vec::new()
+    };
     for id in ids.iter().filter(|_| volumes || !is_whole) {
         removals.push(client.remove_app(id, volumes).await?.parse()?);
         for volume in
@@ -340,7 +346,7 @@ async fn down(
     }
     if is_whole && client.is_local() {
         // A node without an agent, or of an earlier version, has no binds.
-        let _nothing_bound = client.bind_paths(&group, &<_>::default()).await;
+        let _nothing_bound = client.send(op::BindPaths::new(&group), &<_>::default()).await;
     }
     Ok(0)
 }
@@ -370,7 +376,14 @@ async fn pull(
     let images: std::collections::BTreeSet<String> =
         pulled.filter_map(|(_, service)| Some(service["image"].as_str()?.into())).collect();
     let resolved = client
-        .resolve_images(images.into_iter().collect(), PullPolicy::Always, false)
+        .send(
+            op::ResolveImages::new(),
+            &PullRequest {
+                images: images.into_iter().collect(),
+                policy: PullPolicy::Always,
+                dry_run: false,
+            },
+        )
         .await?
         .parse()?;
     for found in &resolved {

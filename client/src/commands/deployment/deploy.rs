@@ -15,6 +15,7 @@ use crate::commands::workloads::pods;
 use crate::output::note;
 use anyhow::{Result, bail};
 use bramble_core::model::{LABEL_LIFECYCLE, LABEL_PROJECT};
+use bramble_protocol::operations as op;
 use bramble_protocol::rest::parse::Kind;
 use bramble_protocol::timestamp;
 use clap::Args;
@@ -128,7 +129,8 @@ pub(super) async fn submit(
 
 /// Restarts those of the apps whose tasks have an earlier value of a secret, and returns them.
 async fn restart_for_secrets(client: &Client, ids: &[String], force: bool) -> Result<Vec<String>> {
-    let (secrets, mut stale) = (client.secrets().await?.parse()?.secrets, Vec::new());
+    let (secrets, mut stale) =
+        (client.call(op::ListSecrets::new()).await?.parse()?.secrets, Vec::new());
     for id in ids {
         let own = secrets.iter().filter(|secret| secret.apps.contains(id));
         let Some(changed) = own.filter_map(|secret| timestamp::parse(&secret.changed_at)).max()
@@ -168,7 +170,11 @@ impl Submitted {
 /// Prints the problems of the apps' volumes, such as an automatic failover that is not possible.
 async fn warn_about_volumes(client: &Client, apps: &[&str]) {
     // The deployment has succeeded, so an error here must not fail the command.
-    let volumes = client.volume_records().await.ok().and_then(|response| response.parse().ok());
+    let volumes = client
+        .call(op::ListVolumes::new().usage(Some(false)))
+        .await
+        .ok()
+        .and_then(|response| response.parse().ok());
     let is_deployed =
         |user: &String| apps.iter().any(|app| app.trim_matches('/') == user.trim_matches('/'));
     for volume in volumes.iter().flatten().filter(|volume| volume.users.iter().any(is_deployed)) {

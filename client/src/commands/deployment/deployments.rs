@@ -7,6 +7,7 @@ use crate::output::{print, print_json};
 use crate::table::Table;
 use anyhow::Result;
 use bramble_protocol::native::DeploymentView;
+use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
 
 #[derive(Args, Debug)]
@@ -35,7 +36,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: DeploymentsArgs) ->
     if let Some(DeploymentsCommand::Rm(args)) = args.command {
         return remove(client, global, args).await;
     }
-    let all = client.rollouts().await?.parse()?;
+    let all = client.call(op::ListDeployments::new()).await?.parse()?;
     if global.json {
         print_json(&serde_json::to_value(&all)?)?;
         return Ok(0);
@@ -63,7 +64,7 @@ fn table(all: &[DeploymentView]) -> Table {
 }
 
 async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
-    let all = client.rollouts().await?.parse()?;
+    let all = client.call(op::ListDeployments::new()).await?.parse()?;
     let id = rollouts::find_deployment(&all, &args.name)?.id.clone();
     let response = client.cancel_deployment(&id, args.force).await?;
     if global.json {

@@ -12,6 +12,7 @@ use crate::commands::wait::{self, WaitArgs};
 use crate::output::{note, print};
 use anyhow::{Result, bail, ensure};
 use bramble_compose::{Cluster, Input, ParsedRunArgs, Translation};
+use bramble_protocol::operations as op;
 use clap::Args;
 use http::StatusCode;
 use serde_json::Value;
@@ -183,12 +184,12 @@ pub(super) async fn follow_run(
         !(is_interactive && has_terminal) || stdin().is_terminal(),
         "the input device is not a TTY: remove -t"
     );
-    let mut run = runs::start(global, client.start_one_off_run(app)).await?;
+    let mut run = runs::start(global, client.send_definition(op::RunOnce::new(), app)).await?;
     run.input =
         is_interactive.then_some(if has_terminal { RunInput::Terminal } else { RunInput::Pipe });
     let code = run.follow(client).await;
     if remove {
-        client.remove_job(&run.started.job).await?;
+        client.call(op::RemoveJob::new(&run.started.job)).await?;
     }
     code
 }

@@ -8,6 +8,7 @@ use crate::output::{note, print, print_json};
 use crate::table::Table;
 use anyhow::{Result, bail};
 use bramble_protocol::native::{PlanRequest, PlannedAction, PlannedChange, VolumeView};
+use bramble_protocol::operations as op;
 use bramble_protocol::rest::parse::Kind;
 use http::StatusCode;
 use serde_json::json;
@@ -23,7 +24,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, mut definition: Definitio
             Kind::Pod => (PlanRequest::Pod(body.clone()), body),
         },
     };
-    let mut response = match client.plan(&request).await {
+    let mut response = match client.send(op::PlanDeployment::new(), &request).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
             bail!("--dry-run needs a newer version of bramble on the masters; nothing was changed")
         }
@@ -45,7 +46,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, mut definition: Definitio
     let mut table = Table::new(&["APP", "ACTION", "INSTANCES", "DATA", "CHANGED FIELDS"]);
     let mut existing = Vec::new();
     if changes.iter().any(|change| !change.named_volumes.is_empty()) {
-        existing = client.volume_records().await?.parse()?;
+        existing = client.call(op::ListVolumes::new().usage(Some(false))).await?.parse()?;
     }
     changes.iter().for_each(|change| table.row(row(change, &existing)));
     print(&format!("{}\nDry run: nothing was changed.\n", table.render())).map(|()| 0)

@@ -12,6 +12,7 @@ use bramble_core::model::{
     FILE_VOLUME_ENTRY, FILE_VOLUME_SUFFIX, FILES_IMAGE_ENTRY, VOLUME_LABEL_LOCAL_PATH,
 };
 use bramble_protocol::native::{EXPECTED_FILES_NAME, FileList, SENT_FILES_NAME, VolumeView};
+use bramble_protocol::operations as op;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::{BufWriter, Seek};
@@ -79,7 +80,7 @@ impl FileUpdate {
     ) -> Result<Option<Self>> {
         let (name, mut content) = (volume.display_name(), Content::of_volume(path)?);
         let local = content.list()?;
-        let sent = match client.volume_files(name, &[]).await {
+        let sent = match client.send(op::InspectVolumeFiles::new(name), &Vec::new()).await {
             Ok(response) => response.parse()?.sent,
             Err(error) => {
                 note!(
@@ -100,7 +101,14 @@ impl FileUpdate {
         if has_list && paths.is_empty() {
             return Ok(None);
         }
-        let current = client.volume_files(name, &paths).await?.parse()?.current;
+        let current = client
+            .send(
+                op::InspectVolumeFiles::new(name),
+                &paths.iter().map(ToString::to_string).collect(),
+            )
+            .await?
+            .parse()?
+            .current;
         let (mut changes, conflicts) = compare(&paths, (&sent, &local), &current);
         let shown = |paths: &[&String]| {
             let is_file =
@@ -162,9 +170,13 @@ impl FileUpdate {
         let mut archive = temporary_file()?;
         content.write_layer(BufWriter::new(&archive), true)?;
         archive.rewind()?;
-        Ok(client
-            .update_volume_files(volume, streamed(tokio::fs::File::from_std(archive)), *changed > 0)
-            .await?)
+        client
+            .upload(
+                op::UpdateVolumeFiles::new(volume).pause(Some(*changed > 0)),
+                streamed(tokio::fs::File::from_std(archive)),
+            )
+            .await?;
+        Ok(())
     }
 }
 

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, bail};
 use bramble_compose::{Binding, Cluster, LocalPaths};
 use bramble_core::model::PROVIDER_BIND;
 use bramble_protocol::native::{BindRequest, BoundPath};
+use bramble_protocol::operations as op;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -57,7 +58,7 @@ impl Deployed<'_> {
         {
             return Ok(Vec::new());
         }
-        let volumes = self.client.volume_records().await?.parse()?;
+        let volumes = self.client.call(op::ListVolumes::new().usage(Some(false))).await?.parse()?;
         let own = volumes.iter().filter(|volume| {
             volume.named && volume.scope == format!("/{}", self.group) && copies_local_path(volume)
         });
@@ -69,8 +70,8 @@ impl Deployed<'_> {
         if !self.client.is_local() || !self.cluster.is_current {
             return Ok(None);
         }
-        let name = self.client.local_node().await?.parse()?.name;
-        Ok(self.client.agent(&name).await.is_ok().then_some(name))
+        let name = self.client.call(op::GetLocalNode::new()).await?.parse()?.name;
+        Ok(self.client.call(op::GetAgent::new(&name)).await.is_ok().then_some(name))
     }
 
     /// Returns the project's mode, which changes only if one is `requested`.
@@ -137,7 +138,7 @@ impl Deployed<'_> {
             .collect();
         let request =
             BindRequest { paths, keep: self.binds().map(|(path, _)| path.into()).collect() };
-        self.client.bind_paths(self.group, &request).await?;
+        self.client.send(op::BindPaths::new(self.group), &request).await?;
         Ok(())
     }
 

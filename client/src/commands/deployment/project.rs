@@ -17,6 +17,7 @@ use anyhow::{Context, Result, bail, ensure};
 use bramble_compose::{Input, LocalPaths, PathUse, Project, Translation, project_id};
 use bramble_core::model::{LABEL_PROJECT, LABEL_WORKING_DIR, Role, role_at};
 use bramble_protocol::native::WhoAmI;
+use bramble_protocol::operations as op;
 use clap::Args;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -374,7 +375,12 @@ async fn replaces_own_deployment(client: &Client, group: &str, always: bool) -> 
         return Ok(false);
     }
     for id in ids {
-        let Some(why) = client.why(id).await.ok().and_then(|response| response.parse().ok()) else {
+        let Some(why) = client
+            .call(op::ExplainApp::new(id))
+            .await
+            .ok()
+            .and_then(|response| response.parse().ok())
+        else {
             continue;
         };
         let is_failing =
@@ -418,7 +424,7 @@ fn has_uploaded_files(apps: &[Value], group: &str) -> bool {
 }
 
 async fn may_load_images(client: &Client) -> Result<bool> {
-    let WhoAmI { user, rights } = client.whoami().await?.parse()?;
+    let WhoAmI { user, rights } = client.call(op::GetCurrentUser::new()).await?.parse()?;
     Ok(user.is_none() || role_at(&rights, "/") >= Some(Role::Operate))
 }
 
@@ -432,7 +438,11 @@ impl Cluster {
     async fn read(client: &Client, apps: Vec<App>) -> Self {
         // Users who are limited to a group may not list volumes. Their deployed apps are still
         // checked for volumes.
-        let volumes = client.volumes().await.ok().and_then(|response| response.parse().ok());
+        let volumes = client
+            .call(op::ListVolumes::new())
+            .await
+            .ok()
+            .and_then(|response| response.parse().ok());
         let is_stateful =
             |app: &&App| app.container.volumes.iter().any(|volume| volume.persistent.is_some());
         let stateful = apps.iter().filter(is_stateful).map(|app| app.id.clone());

@@ -4,6 +4,7 @@ use super::compose_files::locate;
 use super::file_updates::{FileUpdate, initial_content};
 use super::files_image::Content;
 use crate::api::Client;
+use crate::api::full_body;
 use crate::commands::data::project_files::SEEDS;
 use crate::commands::data::{images, volumes};
 use crate::output::note;
@@ -12,6 +13,7 @@ use anyhow::{Context, Result, bail, ensure};
 use bramble_compose::{PlannedVolume, Resources, SecretUpload, Source};
 use bramble_core::model::{LABEL_PROJECT, PROVIDER_NAMED, VOLUME_LABEL_LOCAL_PATH};
 use bramble_protocol::native::{AgentView, PlanRequest, PlannedAction, VolumeSettings};
+use bramble_protocol::operations as op;
 use bramble_protocol::secret::SECRET_BYTES_MAX;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,8 +71,11 @@ impl Provisioner<'_> {
         let (mut volumes, mut seeds, mut updates) = (Vec::new(), BTreeMap::new(), Vec::new());
         let has_copies = self.files.is_some()
             && resources.volumes.values().any(|volume| volume.exists && volume.seed.is_some());
-        let existing =
-            if has_copies { self.client.volume_records().await?.parse()? } else { Vec::new() };
+        let existing = if has_copies {
+            self.client.call(op::ListVolumes::new().usage(Some(false))).await?.parse()?
+        } else {
+            Vec::new()
+        };
         for (name, volume) in &resources.volumes {
             let mut seed = None;
             if let Some(source) = volume.seed.as_ref().filter(|_| volume.from.is_none()) {
@@ -115,7 +120,12 @@ impl Provisioner<'_> {
     }
 
     async fn check(&self, apps: &[Value], force: bool) -> Result<()> {
-        let mut changes = self.client.plan(&PlanRequest::Apps(json!(apps))).await?.parse()?.changes;
+        let mut changes = self
+            .client
+            .send(op::PlanDeployment::new(), &PlanRequest::Apps(json!(apps)))
+            .await?
+            .parse()?
+            .changes;
         changes.retain(|change| change.action != PlannedAction::Unchanged);
         if force || self.dry_run || changes.is_empty() {
             return Ok(());
@@ -155,7 +165,7 @@ impl Provisioner<'_> {
             } else {
                 drop(
                     self.client
-                        .put_secret(name, &value, true)
+                        .upload(op::PutSecret::new(name).if_changed(true), full_body(&value))
                         .await
                         .with_context(|| format!("secret {name}"))?,
                 )
@@ -208,7 +218,7 @@ impl Provisioner<'_> {
         if images.is_empty() {
             return Ok(());
         }
-        let mut loaded = self.client.images().await?.parse()?;
+        let mut loaded = self.client.call(op::ListImages::new()).await?.parse()?;
         let mut present: BTreeSet<&str> =
             loaded.iter().map(|image| image.reference.as_str()).collect();
         for (source, (reference, content)) in images {
@@ -238,7 +248,7 @@ impl Provisioner<'_> {
             loaded.iter().skip(images.len() * SPARE_IMAGES_PER_MOUNT).filter(|_| !self.dry_run)
         {
             // The cluster refuses to remove an image that an app uses.
-            let _in_use = self.client.remove_image(&image.reference, false).await;
+            let _in_use = self.client.call(op::RemoveImage::new(&image.reference)).await;
         }
         Ok(())
     }
@@ -270,7 +280,7 @@ impl Provisioner<'_> {
             return Ok(());
         }
         if volume.exists {
-            self.client.update_volume(name, &settings).await?;
+            self.client.send(op::ChangeVolume::new(name), &settings).await?;
         } else {
             let labels = self.project.map(|(_, project)| (LABEL_PROJECT.into(), project.into()));
             // The label says that a missing list of sent files is empty, which is not so for adopted data.
@@ -285,7 +295,7 @@ impl Provisioner<'_> {
                 seed,
                 ..settings
             };
-            self.client.create_volume(&settings).await?;
+            self.client.send(op::CreateVolume::new(), &settings).await?;
         }
         volumes::wait_for_replication(self.client, name).await.map(drop)
     }
@@ -304,7 +314,7 @@ impl Provisioner<'_> {
         if ids.is_empty() {
             return Ok(());
         }
-        let agents = self.client.agents().await?.parse()?;
+        let agents = self.client.call(op::ListAgents::new()).await?.parse()?;
         let mut nodes = BTreeMap::new();
         for app in deployed.iter().filter(|app| ids.iter().any(|id| app["id"] == **id)) {
             let id = app["id"].as_str().unwrap_or_default();
@@ -324,7 +334,7 @@ impl Provisioner<'_> {
         }
         // The client's own node is the one that is most likely to have the paths.
         let own = if self.client.is_local() {
-            self.client.local_node().await?.parse()?.name
+            self.client.call(op::GetLocalNode::new()).await?.parse()?.name
         } else {
             String::new()
         };
@@ -336,7 +346,7 @@ impl Provisioner<'_> {
         // A node of an earlier version cannot list volume records.
         let volumes = self
             .client
-            .volume_records()
+            .call(op::ListVolumes::new().usage(Some(false)))
             .await
             .ok()
             .and_then(|response| response.parse().ok())

@@ -6,6 +6,7 @@ use crate::commands::wait::{self, WaitArgs};
 use crate::output::note;
 use anyhow::{Result, bail};
 use bramble_protocol::native::RollbackTargetView;
+use bramble_protocol::operations as op;
 use clap::Args;
 use serde_json::json;
 
@@ -42,7 +43,7 @@ fn render(app: &str, target: &RollbackTargetView) -> String {
 }
 
 async fn rollback_target(client: &Client, app: &str) -> Result<RollbackTargetView> {
-    let response = client.why(app).await?;
+    let response = client.call(op::ExplainApp::new(app)).await?;
     if response.json.get("wayBack").is_none() {
         return previous_version(client, app).await;
     }

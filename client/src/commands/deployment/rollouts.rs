@@ -5,6 +5,7 @@ use crate::commands::args::GlobalArgs;
 use crate::commands::wait::{self, WaitArgs};
 use anyhow::{Result, bail};
 use bramble_protocol::native::{DeploymentView, RolloutView};
+use bramble_protocol::operations as op;
 use clap::Args;
 
 #[derive(Args, Debug)]
@@ -17,25 +18,34 @@ pub struct DecisionArgs {
 }
 
 pub async fn promote(client: &Client, global: &GlobalArgs, args: DecisionArgs) -> Result<u8> {
-    send_decision(client, global, args, "promote").await
+    send_decision(client, global, args, Decision::Promote).await
 }
 
 pub async fn withdraw(client: &Client, global: &GlobalArgs, args: DecisionArgs) -> Result<u8> {
-    send_decision(client, global, args, "withdraw").await
+    send_decision(client, global, args, Decision::Withdraw).await
+}
+
+enum Decision {
+    Promote,
+    Withdraw,
 }
 
 async fn send_decision(
     client: &Client,
     global: &GlobalArgs,
     args: DecisionArgs,
-    action: &str,
+    decision: Decision,
 ) -> Result<u8> {
-    let all = client.rollouts().await?.parse()?;
+    let all = client.call(op::ListDeployments::new()).await?.parse()?;
     let deployment = find_deployment(&all, &args.name)?;
-    if action == "promote" {
-        check_promotable(deployment, &args.name)?;
-    }
-    let response = client.decide_rollout(&deployment.id, action).await?;
+    let route: op::Route = match decision {
+        Decision::Promote => {
+            check_promotable(deployment, &args.name)?;
+            op::PromoteDeployment::new(&deployment.id).into()
+        }
+        Decision::Withdraw => op::WithdrawDeployment::new(&deployment.id).into(),
+    };
+    let response = client.marathon(route, None).await?;
     let apps: Vec<&str> = deployment.apps.iter().map(|app| app.app.as_str()).collect();
     wait::report(client, global, &response, &apps, &args.wait).await
 }

@@ -6,7 +6,9 @@ use anyhow::{Context, Result, bail};
 use bramble_compose::{Cluster, ExistingVolume, Input, Plan, Storage, Translation};
 use bramble_core::level;
 use bramble_core::model::Permission;
+use bramble_protocol::native::PullRequest;
 use bramble_protocol::native::{PullPolicy, Tunnels, VolumeState};
+use bramble_protocol::operations as op;
 use http::StatusCode;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,12 +20,16 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) async fn cluster(client: &Client, mut apps: Value, networks: bool) -> Result<Cluster> {
     let read_networks = async {
         if networks {
-            tokio::try_join!(client.tunnels(), client.networks()).map(Some)
+            tokio::try_join!(
+                client.call(op::GetTunnels::new()),
+                client.call(op::ListNetworks::new())
+            )
+            .map(Some)
         } else {
             Ok(None)
         }
     };
-    let (info, responses) = tokio::join!(client.get("/v2/info"), read_networks);
+    let (info, responses) = tokio::join!(client.get(op::GetInfo::new()), read_networks);
     let api_port = info?["http_config"]["http_port"].as_u64().and_then(|port| port.try_into().ok());
     let apps = apps.get_mut("apps").and_then(Value::as_array_mut).map(std::mem::take);
     let mut cluster = Cluster { apps: apps.unwrap_or_default(), api_port, ..Cluster::default() };
@@ -52,12 +58,12 @@ pub(super) async fn with_nodes(
     cluster: Cluster,
     volumes: bool,
 ) -> Result<Cluster> {
-    let agents = client.agents().await?.parse()?;
+    let agents = client.call(op::ListAgents::new()).await?.parse()?;
     // A new cluster answers requests before its first agent has registered.
     let (has_volumes, level) = match agents.iter().map(|agent| agent.feature_level).min() {
         Some(level) => (agents.iter().all(|agent| agent.named_volumes), level),
         None => {
-            let level = client.status().await?.parse()?.feature_level;
+            let level = client.call(op::GetStatus::new()).await?.parse()?.feature_level;
             (level >= level::VOLUMES, level)
         }
     };
@@ -102,7 +108,11 @@ pub(super) async fn complete_from_images(
         if images.is_empty() || !cluster.is_current {
             continue;
         }
-        for found in client.resolve_images(images, policy, dry_run).await?.parse()? {
+        for found in client
+            .send(op::ResolveImages::new(), &PullRequest { images, policy, dry_run })
+            .await?
+            .parse()?
+        {
             if let Some(error) =
                 found.error.as_ref().filter(|_| policy == PullPolicy::Always && !dry_run)
             {
@@ -118,7 +128,7 @@ pub(super) async fn complete_from_images(
 }
 
 async fn storage(client: &Client) -> Result<Storage> {
-    let mut volumes = client.volume_records().await?.parse()?;
+    let mut volumes = client.call(op::ListVolumes::new().usage(Some(false))).await?.parse()?;
     volumes.retain(|volume| volume.state != VolumeState::GivenUp);
     let volumes = volumes.into_iter().map(|volume| {
         let state = if volume.state == VolumeState::Used { "in use" } else { "retained" };
@@ -149,7 +159,7 @@ pub(super) async fn translate(
     let translation = match bramble_compose::plan(input, cluster).context("translation failed")? {
         Plan::Ready(translation) => translation,
         Plan::Migration(migration) => {
-            let problems = match client.check_tunnels().await {
+            let problems = match client.call(op::CheckTunnels::new()).await {
                 Ok(response) => problems(&response.parse()?),
                 Err(error) => vec![format!("the test failed: {error}")],
             };

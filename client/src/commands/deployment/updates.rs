@@ -8,7 +8,9 @@ use crate::commands::workloads::{exec, names};
 use crate::output::{note, print, print_json};
 use crate::table::Table;
 use anyhow::{Result, anyhow, ensure};
+use bramble_protocol::native::PullRequest;
 use bramble_protocol::native::{AppImage, PullPolicy};
+use bramble_protocol::operations as op;
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -55,7 +57,14 @@ async fn look_up(client: &Client, images: &mut [AppImage], dry_run: bool) -> Res
         images.iter().filter(|image| !image.loaded).map(|image| image.image.clone()).collect();
     let mut is_complete = true;
     for found in client
-        .resolve_images(tags.into_iter().collect(), PullPolicy::Always, dry_run)
+        .send(
+            op::ResolveImages::new(),
+            &PullRequest {
+                images: tags.into_iter().collect(),
+                policy: PullPolicy::Always,
+                dry_run,
+            },
+        )
         .await?
         .parse()?
     {
@@ -79,8 +88,10 @@ fn short(digest: Option<&String>) -> String {
 
 pub async fn outdated(client: &Client, global: &GlobalArgs, args: OutdatedArgs) -> Result<u8> {
     exec::require_support(client, "outdated needs").await?;
-    let (apps, mut images) =
-        (named_apps(client, &args.names).await?, client.app_images().await?.parse()?);
+    let (apps, mut images) = (
+        named_apps(client, &args.names).await?,
+        client.call(op::ListAppImages::new()).await?.parse()?,
+    );
     images.retain(|image| args.names.is_empty() || apps.iter().any(|app| app.id == image.app));
     let is_complete = look_up(client, &mut images, true).await?;
     images.retain(|image| image.is_outdated() || image.reloaded);
@@ -105,8 +116,10 @@ pub async fn outdated(client: &Client, global: &GlobalArgs, args: OutdatedArgs) 
 
 pub async fn update(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> Result<u8> {
     exec::require_support(client, "update needs").await?;
-    let (apps, mut images) =
-        (named_apps(client, &args.names).await?, client.app_images().await?.parse()?);
+    let (apps, mut images) = (
+        named_apps(client, &args.names).await?,
+        client.call(op::ListAppImages::new()).await?.parse()?,
+    );
     images.retain(|image| apps.iter().any(|app| app.id == image.app));
     ensure!(look_up(client, &mut images, false).await?, "nothing was updated");
     images.retain(|image| image.is_outdated() || image.reloaded);
@@ -127,7 +140,7 @@ pub(super) async fn update_unchanged(
     loaded_too: bool,
     force: bool,
 ) -> Result<Vec<String>> {
-    let mut images = client.app_images().await?.parse()?;
+    let mut images = client.call(op::ListAppImages::new()).await?.parse()?;
     images.retain(|image| {
         ids.contains(&image.app) && (image.is_outdated() || (loaded_too && image.reloaded))
     });
@@ -165,7 +178,7 @@ async fn update_in_order(
     for App { id, .. } in names::in_start_order(apps).iter().flatten() {
         let Some(image) = images.iter().find(|image| image.app == *id) else { continue };
         note!("updating {id} to the new {}", image.image);
-        let started = client.update_images(id, args.force).await?.parse()?;
+        let started = client.call(op::UpdateAppImages::new(id).force(args.force)).await?.parse()?;
         let Err(error) = wait::wait_for_deployment(
             client,
             &started.deployment_id,

@@ -7,12 +7,13 @@ use anyhow::Result;
 use bramble_core::alerts::{Alert, AlertScope, AlertSubject, host_alert};
 use bramble_core::model::{AgentId, HostAlert};
 use bramble_protocol::native::AlertView;
+use bramble_protocol::operations as op;
 use bramble_protocol::{ALERTS_FILE, codec};
 use http::StatusCode;
 use serde_json::json;
 
 pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let (mut alerts, agents) = match client.status().await {
+    let (mut alerts, agents) = match client.call(op::GetStatus::new()).await {
         Err(ClientError::Refused { status: StatusCode::SERVICE_UNAVAILABLE, message }) => {
             (vec![Alert::no_quorum(&message).into()], 0)
         }

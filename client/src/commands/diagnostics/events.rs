@@ -1,11 +1,12 @@
 //! `events`: streams cluster events, one per line.
 
-use crate::api::{Client, ClientError, full_body, response_error, with_retries};
+use crate::api::{Client, ClientError, full_body, with_retries};
 use crate::commands::args::GlobalArgs;
 use crate::output::{escape_line, note, write};
 use anyhow::Result;
+use bramble_protocol::operations as op;
 use clap::Args;
-use http::{Method, Response};
+use http::Response;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde_json::Value;
@@ -34,12 +35,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: EventsArgs) -> Resu
 
 async fn open(client: &Client) -> Result<Response<Incoming>, ClientError> {
     let headers = [("Accept", "text/event-stream")];
-    let response =
-        client.open(Method::GET, "/v2/events?own=true", &headers, full_body(&[])).await?;
-    if !response.status().is_success() {
-        return Err(response_error(response).await);
-    }
-    Ok(response)
+    client.stream(op::StreamEvents::new().own(true), &headers, full_body(&[])).await
 }
 
 /// Prints events until the connection is lost. Returns `false` if standard output is closed.

@@ -4,10 +4,10 @@ use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::output::print;
 use anyhow::{Context, Result};
+use bramble_protocol::operations as op;
 use clap::Args;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use http::Method;
 use http_body_util::BodyExt;
 use serde_json::{Map, Value};
 use std::path::PathBuf;
@@ -15,21 +15,6 @@ use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tar::{Builder, Header};
 
-/// API responses to collect: file name and route.
-const API_FILES: [(&str, &str); 12] = [
-    ("status.json", "/v1/bramble/status"),
-    ("agents.json", "/v1/bramble/agents"),
-    ("masters.json", "/v1/bramble/masters"),
-    ("usage.json", "/v1/bramble/usage"),
-    ("deployments.json", "/v2/deployments"),
-    ("apps.json", "/v2/apps?embed=apps.tasks&embed=apps.lastTaskFailure"),
-    ("pods.json", "/v2/pods"),
-    ("queue.json", "/v2/queue"),
-    ("ended.json", "/v1/bramble/ended"),
-    ("images.json", "/v1/bramble/images"),
-    ("volumes.json", "/v1/bramble/volumes"),
-    ("config.json", "/config"),
-];
 /// Host diagnostics to collect: file name and command.
 const COMMANDS: [(&str, &[&str]); 6] = [
     ("machine/kernel.txt", &["uname", "-a"]),
@@ -63,11 +48,30 @@ pub struct SupportArgs {
     file: Option<PathBuf>,
 }
 
+/// Returns the API responses to collect, by file name.
+fn api_files() -> [(&'static str, op::Route); 12] {
+    let embed = ["apps.tasks".into(), "apps.lastTaskFailure".into()];
+    [
+        ("status.json", op::GetStatus::new().into()),
+        ("agents.json", op::ListAgents::new().into()),
+        ("masters.json", op::ListMasters::new().into()),
+        ("usage.json", op::GetUsage::new().into()),
+        ("deployments.json", op::ListMarathonDeployments::new().into()),
+        ("apps.json", op::ListApps::new().embed(&embed).into()),
+        ("pods.json", op::ListPods::new().into()),
+        ("queue.json", op::ListQueue::new().into()),
+        ("ended.json", op::ListExitedTasks::new().into()),
+        ("images.json", op::ListImages::new().into()),
+        ("volumes.json", op::ListVolumes::new().into()),
+        ("config.json", op::GetConfig::new().into()),
+    ]
+}
+
 pub async fn run(client: &Client, global: &GlobalArgs, args: SupportArgs) -> Result<u8> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let path = args.file.unwrap_or_else(|| format!("bramble-support-{now}.tar.gz").into());
     // Fail early if the node is unreachable, instead of writing an empty bundle.
-    client.local_node().await?;
+    client.call(op::GetLocalNode::new()).await?;
     let file = std::fs::File::create(&path)
         .with_context(|| format!("failed to write {}", path.display()))?;
     let mut archive = Builder::new(GzEncoder::new(file, Compression::default()));
@@ -79,8 +83,8 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SupportArgs) -> Res
         archive.append_data(&mut header, format!("bramble-support/{name}"), content)
     };
     let mut apps = Vec::new();
-    for (name, path) in API_FILES {
-        let response = match client.get(path).await {
+    for (name, route) in api_files() {
+        let response = match client.get(route).await {
             Ok(response) => response,
             // A failed request is useful diagnostic information too.
             Err(error) => Value::String(format!("{error}")),
@@ -92,14 +96,14 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SupportArgs) -> Res
         add(name, &serde_json::to_vec_pretty(&without_secrets(response))?)?;
     }
     for app in apps.iter().take(WHY_APPS_MAX) {
-        if let Ok(why) = client.why(app).await {
+        if let Ok(why) = client.call(op::ExplainApp::new(app)).await {
             let name = format!("why/{}.json", app.trim_matches('/').replace('/', "_"));
             add(&name, &serde_json::to_vec_pretty(&without_secrets(why.json))?)?;
         }
     }
-    let metrics = client.open(Method::GET, "/metrics/prometheus", &[], crate::api::full_body(&[]));
+    let metrics = client.download(op::GetPrometheusMetrics::new());
     if let Ok(response) = metrics.await
-        && let Ok(body) = response.into_body().collect().await
+        && let Ok(body) = response.collect().await
     {
         add("metrics.txt", &body.to_bytes())?;
     }

@@ -7,6 +7,7 @@ use crate::table::{Table, size};
 use anyhow::Result;
 use bramble_protocol::gateway::AppTraffic;
 use bramble_protocol::native::NodeUsageView;
+use bramble_protocol::operations as op;
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -41,10 +42,11 @@ struct AppRow {
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: TopArgs) -> Result<u8> {
     let once = args.once || global.json || !std::io::stdout().is_terminal();
-    let (mut previous, mut sampled_at) = (client.usage().await?.parse()?, Instant::now());
+    let (mut previous, mut sampled_at) =
+        (client.call(op::GetUsage::new()).await?.parse()?, Instant::now());
     loop {
         tokio::time::sleep(Duration::from_secs(args.delay)).await;
-        let current = client.usage().await?.parse()?;
+        let current = client.call(op::GetUsage::new()).await?.parse()?;
         let seconds = sampled_at.elapsed().as_secs_f64();
         if global.json {
             print_json(&as_json(&previous, &current, seconds))?;

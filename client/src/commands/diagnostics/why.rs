@@ -9,6 +9,7 @@ use crate::table::age;
 use anyhow::Result;
 use bramble_core::alerts::AlertScope;
 use bramble_protocol::native::{ForecastView, ObstacleView, PortConflictView, TaskExitView, Why};
+use bramble_protocol::operations as op;
 use clap::Args;
 
 /// How long a task exit still counts as a problem, in seconds.
@@ -21,7 +22,7 @@ pub struct WhyArgs {
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: WhyArgs) -> Result<u8> {
-    let response = match client.why(&args.app).await {
+    let response = match client.call(op::ExplainApp::new(&args.app)).await {
         Err(error) => {
             if jobs::explain(client, global, &args.app).await?
                 || frameworks::explain(client, global, &args.app).await?
@@ -36,7 +37,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: WhyArgs) -> Result<
     let Some(why) = global.print_or_parse(response)? else { return Ok(0) };
     let mut text = render(&why);
     if !why.deployments.is_empty() {
-        let all = client.rollouts().await?.parse()?;
+        let all = client.call(op::ListDeployments::new()).await?.parse()?;
         let affecting = all.iter().filter(|deployment| why.deployments.contains(&deployment.id));
         affecting
             .flat_map(wait::promotion_prompts)

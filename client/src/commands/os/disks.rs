@@ -7,6 +7,7 @@ use crate::output::{note, print};
 use crate::table::{Table, size};
 use anyhow::{Context, Result, bail};
 use bramble_protocol::message::{DiskChange, DiskUse, OsDisk};
+use bramble_protocol::operations as op;
 use clap::Args;
 use std::io::{IsTerminal, stdin};
 
@@ -25,7 +26,9 @@ pub struct DiskArgs {
 }
 
 pub async fn list(client: &Client, global: &GlobalArgs, node: &str) -> Result<u8> {
-    let Some(view) = global.print_or_parse(client.disks(node).await?)? else { return Ok(0) };
+    let Some(view) = global.print_or_parse(client.call(op::ListDisks::new(node)).await?)? else {
+        return Ok(0);
+    };
     let mut table = Table::new(&["DISK", "MODEL", "SIZE", "FILE SYSTEMS", "USE"]);
     for disk in view.disks {
         let roles =
@@ -54,8 +57,13 @@ pub async fn put_to_use(
     DiskArgs { node, disk, yes, force }: DiskArgs,
     (purpose, name, format): (DiskUse, String, bool),
 ) -> Result<u8> {
-    let found =
-        client.disks(&node).await?.parse()?.disks.into_iter().find(|other| other.name == disk);
+    let found = client
+        .call(op::ListDisks::new(&node))
+        .await?
+        .parse()?
+        .disks
+        .into_iter()
+        .find(|other| other.name == disk);
     let disk = found.with_context(|| {
         format!("{node} has no disk '{disk}'. List them with `bramble os disks {node}`")
     })?;
@@ -81,7 +89,9 @@ pub async fn put_to_use(
         ),
     };
     let change = DiskChange { id: disk.id, purpose, name, erase };
-    match global.print_or_parse(client.use_disk((&node, &disk.name), &change, force).await?)? {
+    match global.print_or_parse(
+        client.send(op::UseDisk::new(&node, &disk.name).force(force), &change).await?,
+    )? {
         Some(_) => print(&outcome).map(|()| 0),
         None => Ok(0),
     }

@@ -5,6 +5,7 @@ use super::requests::{POLL_INTERVAL, read, retry};
 use crate::api::Client;
 use anyhow::{Result, bail};
 use bramble_protocol::native::{MasterView, OsView};
+use bramble_protocol::operations as op;
 use std::time::{Duration, Instant};
 
 /// Maximum time to wait for all masters to notice that the previously updated node is back.
@@ -17,8 +18,8 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 pub async fn check(client: &Client, id: &str) -> Result<()> {
     let deadline = Instant::now() + SETTLE_TIMEOUT;
     loop {
-        let views: Vec<OsView> = retry(|| read(client.os_images())).await?;
-        let masters: Vec<MasterView> = retry(|| read(client.masters())).await?;
+        let views: Vec<OsView> = retry(|| read(client.call(op::ListOs::new()))).await?;
+        let masters: Vec<MasterView> = retry(|| read(client.call(op::ListMasters::new()))).await?;
         match restart_blocker(id, &views, &masters) {
             None => return Ok(()),
             Some(reason) if Instant::now() >= deadline => {

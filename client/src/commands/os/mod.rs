@@ -15,6 +15,7 @@ use crate::table::Table;
 use anyhow::Result;
 use bramble_protocol::message::DiskUse;
 use bramble_protocol::native::OsView;
+use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
 
 #[derive(Args, Debug)]
@@ -106,7 +107,9 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: OsArgs) -> Result<u
         OsCommand::Status => status(client, global).await,
         OsCommand::Update(args) => update::run(client, global, args).await,
         OsCommand::Log { node, saved } => {
-            let Some(log) = global.print_or_parse(client.os_log(&node, saved).await?)? else {
+            let Some(log) =
+                global.print_or_parse(client.call(op::GetOsLog::new(&node).saved(saved)).await?)?
+            else {
                 return Ok(0);
             };
             if log.text.is_empty() {
@@ -115,12 +118,13 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: OsArgs) -> Result<u
             print(&log.text).map(|()| 0)
         }
         OsCommand::Reboot { node, force } => {
-            let view = global.print_or_parse(client.switch_power(&node, "reboot", force).await?)?;
+            let view = global
+                .print_or_parse(client.call(op::RebootNode::new(&node).force(force)).await?)?;
             report(view, "is rebooting")
         }
         OsCommand::Shutdown { node: Some(node), force, .. } => {
-            let view =
-                global.print_or_parse(client.switch_power(&node, "shutdown", force).await?)?;
+            let view = global
+                .print_or_parse(client.call(op::ShutDownNode::new(&node).force(force)).await?)?;
             report(view, "is shutting down")
         }
         OsCommand::Shutdown { node: None, .. } => shut_down_all(client, global).await,
@@ -135,7 +139,8 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: OsArgs) -> Result<u
             disks::put_to_use(client, global, disk, (DiskUse::Mount, name, format)).await
         }
         OsCommand::Unmount { node, name } => {
-            let view = global.print_or_parse(client.unmount_disk(&node, &name).await?)?;
+            let view =
+                global.print_or_parse(client.call(op::UnmountDisk::new(&node, &name)).await?)?;
             report(view, &format!("has unmounted /mnt/{name}"))
         }
     }
@@ -147,7 +152,7 @@ fn report(view: Option<OsView>, outcome: &str) -> Result<u8> {
 }
 
 async fn shut_down_all(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let views = client.shut_down_all().await?.parse()?;
+    let views = client.call(op::ShutDownAllNodes::new()).await?.parse()?;
     if global.json {
         print_json(&serde_json::json!(views))?;
     }
@@ -161,7 +166,9 @@ async fn shut_down_all(client: &Client, global: &GlobalArgs) -> Result<u8> {
 }
 
 async fn status(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let Some(views) = global.print_or_parse(client.os_images().await?)? else { return Ok(0) };
+    let Some(views) = global.print_or_parse(client.call(op::ListOs::new()).await?)? else {
+        return Ok(0);
+    };
     print(&table(&views))?;
     Ok(0)
 }

@@ -4,13 +4,13 @@ use super::apps::{ContainerCounts, container_counts, missing};
 use super::file::UpdateFile;
 use super::guard;
 use super::requests::{POLL_INTERVAL, RETRY_TIMEOUT, read, retry, with_timeout};
-use crate::api::{ApiResult, Client, ClientError, encode, response_error};
+use crate::api::{ApiResult, Client, ClientError, response_error};
 use crate::commands::data::images::{UploadRejected, follow, progress_bar, streamed};
 use crate::output::print_best_effort;
 use anyhow::{Context, Error, Result, anyhow, bail};
 use bramble_protocol::message::OsSlots;
 use bramble_protocol::native::{AgentView, MasterView, OsView};
-use http::Method;
+use bramble_protocol::operations as op;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -91,7 +91,8 @@ impl NodeUpdate<'_> {
         self.stage.restarts.store(true, Ordering::Relaxed);
         // A node that an operator drained stays drained.
         let will_undrain = self.stage.drained.load(Ordering::Relaxed);
-        let reboot = self.client.try_os_image(&self.id, self.is_local, !will_undrain);
+        let reboot =
+            self.client.call(op::TryOs::new(&self.id).alone(self.is_local).drained(!will_undrain));
         let request_error = match with_timeout(read(reboot)).await {
             Ok(_) => None,
             Err(error) if self.is_rebooting().await => Some(error),
@@ -128,7 +129,7 @@ impl NodeUpdate<'_> {
         }
         // Keep the node drained until the image is confirmed. Apps must not move to a node that may
         // reboot again.
-        let confirmed = retry(|| read(self.client.confirm_os_image(&self.id))).await;
+        let confirmed = retry(|| read(self.client.call(op::ConfirmOs::new(&self.id)))).await;
         confirmed.with_context(|| {
             format!(
                 "failed to confirm the new image on {}; {}",
@@ -227,7 +228,7 @@ impl NodeUpdate<'_> {
     /// Fails if another update has rebooted the node into its other slot. The former spare slot is
     /// then the active slot, and writing would overwrite the fallback image.
     async fn check_slot(&self) -> Result<()> {
-        let view: Option<OsView> = poll(self.client.os_image(&self.id)).await;
+        let view: Option<OsView> = poll(self.client.call(op::GetOs::new(&self.id))).await;
         match view.and_then(|view| view.slots) {
             Some(slots) if slots.slot != self.slots.slot => bail!(
                 "{} was rebooted into slot {} by another update and now runs {}. See \
@@ -247,7 +248,7 @@ impl NodeUpdate<'_> {
         let mut response_deadline = Instant::now() + RETRY_TIMEOUT;
         let mut observed = false;
         while Instant::now() < deadline.min(response_deadline) {
-            let view: Option<OsView> = poll(self.client.os_image(&self.id)).await;
+            let view: Option<OsView> = poll(self.client.call(op::GetOs::new(&self.id))).await;
             match view.and_then(|view| view.slots) {
                 Some(slots) if slots.writing => {
                     observed = true;
@@ -272,8 +273,8 @@ impl NodeUpdate<'_> {
         let bar = progress_bar(Some(self.file.bytes));
         bar.set_message(self.host.clone());
         let headers = [("Content-Type", "application/octet-stream")];
-        let path = format!("/v1/bramble/agents/{}/os", encode(&self.id));
-        let result = self.client.open(Method::POST, &path, &headers, streamed(file)).await;
+        let route = op::UploadOs::new(&self.id).into();
+        let result = self.client.open(&route, &headers, streamed(file)).await;
         let done = match result {
             Ok(response) if response.status().is_client_error() => {
                 bar.finish_and_clear();
@@ -297,10 +298,10 @@ impl NodeUpdate<'_> {
             return Ok(Vec::new());
         }
         let deadline = Instant::now() + self.drain;
-        if retry(|| read(self.client.drain_status(&self.id))).await?.state == "open" {
+        if retry(|| read(self.client.call(op::GetDrain::new(&self.id)))).await?.state == "open" {
             self.stage.drained.store(true, Ordering::Relaxed);
         }
-        let mut view = retry(|| read(self.client.drain(&self.id, &[]))).await?;
+        let mut view = retry(|| read(self.client.call(op::DrainAgent::new(&self.id)))).await?;
         self.report(&format!("draining, {} remaining", view.tasks.len()));
         loop {
             if view.tasks.iter().all(|task| !task.goes) {
@@ -317,14 +318,14 @@ impl NodeUpdate<'_> {
                 return Err(ClientError::TimedOut { seconds: self.drain.as_secs(), message }.into());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
-            view = retry(|| read(self.client.drain_status(&self.id))).await?;
+            view = retry(|| read(self.client.call(op::GetDrain::new(&self.id)))).await?;
         }
     }
 
     /// Undrains the node if this update drained it.
     pub async fn undrain(&self) -> Result<()> {
         if self.stage.drained.load(Ordering::Relaxed) {
-            let result = retry(|| read(self.client.undrain(&self.id))).await;
+            let result = retry(|| read(self.client.call(op::UndrainAgent::new(&self.id)))).await;
             result.with_context(|| {
                 format!("failed to undrain {}{}", self.host, self.stays_drained())
             })?;
@@ -386,7 +387,7 @@ impl NodeUpdate<'_> {
         let mut went_down = false;
         while Instant::now() < deadline {
             let view: Option<OsView> = if self.is_healthy().await {
-                poll(self.client.os_image(&self.id)).await
+                poll(self.client.call(op::GetOs::new(&self.id))).await
             } else {
                 None
             };
@@ -420,11 +421,12 @@ impl NodeUpdate<'_> {
     /// Returns whether the cluster reports the node as healthy.
     async fn is_healthy(&self) -> bool {
         if self.master_only {
-            let masters: Option<Vec<MasterView>> = poll(self.client.masters()).await;
+            let masters: Option<Vec<MasterView>> =
+                poll(self.client.call(op::ListMasters::new())).await;
             let master = masters.into_iter().flatten().find(|master| master.id == self.id);
             return master.is_some_and(|master| master.is_reachable());
         }
-        let agent: Option<AgentView> = poll(self.client.agent(&self.id)).await;
+        let agent: Option<AgentView> = poll(self.client.call(op::GetAgent::new(&self.id))).await;
         agent.is_some_and(|agent| agent.connected && agent.reachable)
     }
 }

@@ -12,6 +12,7 @@ use crate::platform::ignore_hangup;
 use crate::signals::ShutdownSignals;
 use anyhow::{Context, Result, bail};
 use bramble_protocol::native::{LocalNode, OsView, Status};
+use bramble_protocol::operations as op;
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -63,8 +64,8 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> Resu
         // The lock is held until the process exits.
         locks.push(lock_file(path)?);
     }
-    let status: Status = read(client.status()).await?;
-    let views: Vec<OsView> = read(client.os_images()).await?;
+    let status: Status = read(client.call(op::GetStatus::new())).await?;
+    let views: Vec<OsView> = read(client.call(op::ListOs::new())).await?;
     let local_id = local_node_id(global).await;
     let local_id = local_id.as_deref();
     let leader = status.leader.as_deref().and_then(|leader| leader.rsplit_once(':'));
@@ -182,7 +183,7 @@ impl Report {
 async fn current_view(client: &Client, before: &OsView) -> Result<Option<OsView>> {
     let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
-        let views: Vec<OsView> = retry(|| read(client.os_images())).await?;
+        let views: Vec<OsView> = retry(|| read(client.call(op::ListOs::new()))).await?;
         let view = views.into_iter().find(|view| view.agent_id == before.agent_id);
         let unreachable =
             view.as_ref().filter(|view| view.slots.is_none() && before.slots.is_some());
@@ -237,7 +238,8 @@ async fn update_interruptibly(node: &NodeUpdate<'_>, signals: &mut ShutdownSigna
 
 /// Returns the ID of the node on this host, if any. Rebooting that node terminates this process.
 async fn local_node_id(global: &GlobalArgs) -> Option<String> {
-    let node: LocalNode = with_timeout(read(global.local_client()?.local_node())).await.ok()?;
+    let node: LocalNode =
+        with_timeout(read(global.local_client()?.call(op::GetLocalNode::new()))).await.ok()?;
     Some(node.id)
 }
 

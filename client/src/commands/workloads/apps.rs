@@ -15,6 +15,7 @@ use crate::table::Table;
 use anyhow::{Result, bail};
 use bramble_core::model::{AppId, LABEL_LIFECYCLE};
 use bramble_core::services::name_of;
+use bramble_protocol::operations as op;
 use clap::Args;
 use http::StatusCode;
 use serde_json::json;
@@ -208,7 +209,7 @@ pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> R
     let removes_named = group
         && volumes
         && client
-            .volume_records()
+            .call(op::ListVolumes::new().usage(Some(false)))
             .await
             .is_ok_and(|response| response.parse().is_ok_and(has_named));
     let wait = WaitArgs { wait: wait.wait || removes_named || (group && volumes), ..wait };

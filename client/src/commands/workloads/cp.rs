@@ -6,6 +6,7 @@ use crate::output::write;
 use crate::private_file::temporary_file;
 use anyhow::{Context, Result, bail};
 use bramble_io::copy::{SOURCE_NAME, link_target, pack, unpack};
+use bramble_protocol::operations as op;
 use clap::Args;
 use std::io::{BufReader, BufWriter, Seek, Write};
 use std::path::Path;
@@ -60,8 +61,9 @@ pub async fn copy(
 async fn download(client: &Client, task: &str, path: String, destination: &str) -> Result<u8> {
     let name = name_of(&path);
     let in_archive = name.clone().filter(|_| destination == "-").unwrap_or(SOURCE_NAME.into());
-    let query = [("builtin", "pack".into()), ("path", path), ("name", in_archive)];
-    let connection = exec::open(client, task, &query, false).await?;
+    let request =
+        op::ExecInTask::new(task).builtin(Some("pack")).path(Some(&path)).name(Some(&in_archive));
+    let connection = exec::open(client, request).await?;
     if destination == "-" {
         return exec::exchange(connection, tokio::io::empty(), false, write).await;
     }
@@ -89,22 +91,22 @@ async fn download(client: &Client, task: &str, path: String, destination: &str) 
 }
 
 async fn upload(client: &Client, source: &str, task: &str, path: String) -> Result<u8> {
-    let mut query = vec![("builtin", "unpack".into()), ("path", path)];
+    let mut request = op::ExecInTask::new(task).builtin(Some("unpack")).path(Some(&path));
     if source == "-" {
         return exec::exchange(
-            exec::open(client, task, &query, false).await?,
+            exec::open(client, request).await?,
             tokio::io::stdin(),
             false,
             write,
         )
         .await;
     }
-    query.extend(name_of(source).map(|name| ("name", name)));
+    request.name = name_of(source);
     let mut archive = temporary_file()?;
     pack(Path::new(source), SOURCE_NAME, BufWriter::new(&archive)).context("failed to copy")?;
     archive.rewind()?;
     exec::exchange(
-        exec::open(client, task, &query, false).await?,
+        exec::open(client, request).await?,
         tokio::fs::File::from_std(archive),
         false,
         write,

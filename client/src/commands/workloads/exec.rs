@@ -1,6 +1,6 @@
 //! `exec`: runs a command inside a task and forwards its input, output and exit code.
 
-use crate::api::{Client, encode, full_body, response_error};
+use crate::api::{Client, full_body, response_error};
 use crate::commands::terminal;
 use crate::output::{Stream, note, write, write_to};
 use crate::platform::Resizes;
@@ -9,8 +9,9 @@ use bramble_core::level;
 use bramble_io as frame;
 use bramble_protocol::message::{ExecInput, ExecOutput};
 use bramble_protocol::native::EXEC_UPGRADE;
+use bramble_protocol::operations as op;
 use clap::Args;
-use http::{Method, StatusCode};
+use http::StatusCode;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
@@ -80,53 +81,43 @@ pub async fn command(
     options: &ExecOptions,
     tty: bool,
 ) -> Result<u8> {
-    let mut query: Vec<(&str, String)> =
-        options.variables().map(|(name, value)| ("env", format!("{name}={value}"))).collect();
-    query.extend(options.user.clone().map(|user| ("user", user)));
-    query.extend(options.workdir.clone().map(|directory| ("workdir", directory)));
-    if !query.is_empty() {
+    let exec = op::ExecInTask {
+        env: options.variables().map(|(name, value)| format!("{name}={value}")).collect(),
+        user: options.user.clone(),
+        workdir: options.workdir.clone(),
+        ..op::ExecInTask::new(task).arg(command).tty(tty)
+    };
+    if !exec.env.is_empty() || exec.user.is_some() || exec.workdir.is_some() {
         // Earlier versions ignore these parameters, and would run the command as another user.
         require_support(client, "exec -u, -e and -w need").await?;
     }
-    query.extend(command.iter().map(|argument| ("arg", argument.clone())));
-    connect_terminal(client, task, &query, tty).await
+    connect_terminal(client, exec).await
 }
 
 /// Connects this process's standard streams to those of an interactive run, until it exits.
 pub async fn attach(client: &Client, task: &str, tty: bool) -> Result<u8> {
-    connect_terminal(client, task, &[("builtin", "attach".into())], tty).await
+    connect_terminal(client, op::ExecInTask::new(task).builtin(Some("attach")).tty(tty)).await
 }
 
 /// Fails unless the masters support the features of Docker's lifecycle. `what` ends with a verb.
 pub async fn require_support(client: &Client, what: &str) -> Result<()> {
-    let level = client.status().await?.parse()?.feature_level;
+    let level = client.call(op::GetStatus::new()).await?.parse()?.feature_level;
     ensure!(level >= level::DOCKER_LIFECYCLE, "{what} a newer version of bramble on all masters");
     Ok(())
 }
 
-async fn connect_terminal(
-    client: &Client,
-    task: &str,
-    query: &[(&str, String)],
-    tty: bool,
-) -> Result<u8> {
-    let connection = open(client, task, query, tty).await?;
+async fn connect_terminal(client: &Client, exec: op::ExecInTask) -> Result<u8> {
+    let tty = exec.tty;
+    let connection = open(client, exec).await?;
     let _raw = if tty { terminal::enter_raw_mode()? } else { None };
     exchange(connection, tokio::io::stdin(), tty, write).await
 }
 
-pub(super) async fn open(
-    client: &Client,
-    task: &str,
-    query: &[(&str, String)],
-    tty: bool,
-) -> Result<TokioIo<Upgraded>> {
+pub(super) async fn open(client: &Client, exec: op::ExecInTask) -> Result<TokioIo<Upgraded>> {
     let (rows, columns) = terminal::size();
-    let task = encode(task.trim_start_matches('/'));
-    let mut path = format!("/v1/bramble/tasks/{task}/exec?tty={tty}&rows={rows}&columns={columns}");
-    path.extend(query.iter().map(|(key, value)| format!("&{key}={}", encode(value))));
+    let route = exec.rows(Some(rows)).columns(Some(columns)).into();
     let headers = [("Connection", "Upgrade"), ("Upgrade", EXEC_UPGRADE)];
-    let response = client.open(Method::POST, &path, &headers, full_body(&[])).await?;
+    let response = client.open(&route, &headers, full_body(&[])).await?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Err(response_error(response).await.into());
     }

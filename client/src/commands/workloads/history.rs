@@ -5,6 +5,7 @@ use crate::commands::args::GlobalArgs;
 use crate::output::print;
 use crate::table::Table;
 use anyhow::Result;
+use bramble_protocol::operations as op;
 use clap::Args;
 
 #[derive(Args, Debug)]
@@ -15,7 +16,9 @@ pub struct HistoryArgs {
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: HistoryArgs) -> Result<u8> {
-    let Some(history) = global.print_or_parse(client.history(&args.app).await?)? else {
+    let Some(history) =
+        global.print_or_parse(client.call(op::GetHistory::new(&args.app)).await?)?
+    else {
         return Ok(0);
     };
     let mut table = Table::new(&["TIME", "USER", "SOURCE", "CHANGE"]);

@@ -4,6 +4,7 @@ use crate::api::{Client, ClientError};
 use crate::commands::cluster::nodes;
 use crate::output::print_json;
 use anyhow::{Result, bail};
+use bramble_protocol::operations as op;
 use clap::Args;
 use http::StatusCode;
 use serde_json::Value;
@@ -40,7 +41,7 @@ pub async fn run(client: &Client, InspectArgs { name }: InspectArgs) -> Result<u
     }
     match matches.as_slice() {
         [node] => print_json(&serde_json::to_value(node)?).map(|()| 0),
-        [] => match client.network(&name).await {
+        [] => match client.call(op::GetNetwork::new(&name)).await {
             Ok(network) => print_json(&network.json).map(|()| 0),
             Err(error) if error.status().is_some_and(is_no_match) => {
                 bail!("no app, pod, job, node or network is named {name}")
@@ -55,7 +56,7 @@ async fn fetch(client: &Client, kind: Kind, id: &str) -> Result<Option<Value>, C
     Ok(match kind {
         Kind::App => client.app(id).await?.json.get_mut("app").map(Value::take),
         Kind::Pod => Some(client.pod_status(id).await?.json),
-        Kind::Job => Some(client.job(id).await?.json),
+        Kind::Job => Some(client.call(op::GetJob::new(id)).await?.json),
     })
 }
 

@@ -1,15 +1,14 @@
 //! `logs`: prints the output of tasks. With several tasks, each line is prefixed with its task.
 
-use crate::api::{Client, ClientError, encode, full_body, response_error, with_retries};
+use crate::api::{Client, with_retries};
 use crate::output::{Stream, note, write_to};
 use anyhow::{Context, Result};
 use bramble_core::model::Time;
 use bramble_protocol::lines::LinePrefixer;
+use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use clap::Args;
-use http::Method;
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::task::JoinSet;
@@ -157,7 +156,7 @@ pub async fn print_all(client: &Client, names: &[String], args: LogOptions) -> R
             .any(|task| task.starts_with(&format!("{}.instance-", name.replace('/', "_"))));
         let exited = if has_task { Vec::new() } else { sources(&args, name, true) };
         if let Some(first) = exited.first()
-            && open(client, &log_path(&LogOptions::default(), first)).await.is_ok()
+            && client.download(request(&LogOptions::default(), first)).await.is_ok()
         {
             initial_sources.extend(exited);
         }
@@ -232,12 +231,11 @@ fn prefix(task: &str) -> String {
 
 /// Prints a log stream to its end. Returns `false` if the local output stream is closed.
 async fn print_log(client: Client, args: LogOptions, source: Source) -> Result<bool> {
-    let path = log_path(&args, &source);
+    let logs = request(&args, &source);
     let tail = args.tail.filter(|lines| *lines != TAIL_ALL);
-    let initial_path = tail.map_or(path.clone(), |lines| format!("{path}&tail={lines}"));
     let (deadline, mut has_noted) = (Instant::now() + RECONNECT_TIMEOUT, source.stderr);
     let mut body = loop {
-        match open(&client, &initial_path).await {
+        match client.download(logs.clone().tail(tail)).await {
             Err(error)
                 if args.waits_for_node
                     && Instant::now() < deadline
@@ -267,8 +265,8 @@ async fn print_log(client: Client, args: LogOptions, source: Source) -> Result<b
                 if at_end {
                     note!("log stream of {} interrupted; some lines may be missing", source.task);
                 }
-                let path = if at_end { format!("{path}&tail=0") } else { path.clone() };
-                body = with_retries(|| open(&client, &path)).await?;
+                body = with_retries(|| client.download(logs.clone().tail(at_end.then_some(0))))
+                    .await?;
                 skip_bytes = if at_end { 0 } else { printed };
                 continue;
             }
@@ -288,8 +286,7 @@ async fn print_log(client: Client, args: LogOptions, source: Source) -> Result<b
 async fn print_in_time_order(client: &Client, args: &LogOptions, sources: &[Source]) -> Result<()> {
     let mut logs = Vec::new();
     for source in sources {
-        let tail = args.tail.map(|lines| format!("&tail={lines}")).unwrap_or_default();
-        let body = open(client, &(log_path(args, source) + &tail)).await?;
+        let body = client.download(request(args, source).tail(args.tail)).await?;
         logs.push(body.collect().await.context("log stream interrupted")?.to_bytes());
     }
     let mut lines = Vec::new();
@@ -310,24 +307,16 @@ async fn print_in_time_order(client: &Client, args: &LogOptions, sources: &[Sour
     Ok(())
 }
 
-/// Returns the request path of a stream, without `tail`.
-fn log_path(args: &LogOptions, source: &Source) -> String {
-    let path = format!(
-        "/v1/bramble/tasks/{}/logs?stderr={}&follow={}",
-        encode(&source.task),
-        source.stderr,
-        args.follow
-    );
-    let since = args.since.map(|time| format!("&since={}", timestamp::format(time)));
-    format!("{path}&timestamps={}{}", args.timestamps, since.unwrap_or_default())
-}
-
-async fn open(client: &Client, path: &str) -> Result<Incoming, ClientError> {
-    let response = client.open(Method::GET, path, &[], full_body(&[])).await?;
-    if !response.status().is_success() {
-        return Err(response_error(response).await);
+/// Returns the request for a stream, without `tail`.
+fn request(args: &LogOptions, source: &Source) -> op::GetTaskLogs {
+    op::GetTaskLogs {
+        task: source.task.clone(),
+        stderr: source.stderr,
+        follow: args.follow,
+        timestamps: args.timestamps,
+        since: args.since.map(timestamp::format),
+        tail: None,
     }
-    Ok(response.into_body())
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use crate::api::marathon::Group;
 use crate::api::{Client, ClientError};
 use anyhow::Error;
+use bramble_protocol::operations as op;
 use http::StatusCode;
 
 /// Replaces an "app not found" error with a hint if `name` is another kind of object.
@@ -31,7 +32,7 @@ pub async fn with_hint(client: &Client, name: &str, error: Error) -> Error {
 pub async fn with_job_hint(client: &Client, name: &str, error: Error) -> Error {
     let status = StatusCode::NOT_FOUND;
     let unknown = error.downcast_ref::<ClientError>().and_then(ClientError::status) == Some(status);
-    if !unknown || client.job(name).await.is_err() {
+    if !unknown || client.call(op::GetJob::new(name)).await.is_err() {
         return error;
     }
     let message = format!(

@@ -12,6 +12,7 @@ use anyhow::Result;
 use bramble_core::model::{AppId, LABEL_PROJECT, TaskId};
 use bramble_core::services::name_of;
 use bramble_protocol::native::{MemberInstance, TaskExitView};
+use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use clap::Args;
 use std::collections::BTreeMap;
@@ -74,7 +75,8 @@ pub async fn list(
     if let Some(reason) = &stale {
         stale::warn(reason);
     }
-    let mut exited = if args.all { client.exited_tasks().await?.parse()? } else { Vec::new() };
+    let mut exited =
+        if args.all { client.call(op::ListExitedTasks::new()).await?.parse()? } else { Vec::new() };
     exited.retain(|exit| is_shown(&exit.app));
     let mut of_frameworks =
         if stale.is_some() { Vec::new() } else { client.visible_framework_tasks(None).await };
@@ -155,7 +157,11 @@ pub async fn list(
             if is_service && tasks.iter().all(|task| task.app_id != app.id) {
                 let state = match app.instances {
                     0 => "stopped",
-                    _ if client.why(&app.id).await?.parse()?.completed > 0 => "completed",
+                    _ if client.call(op::ExplainApp::new(&app.id)).await?.parse()?.completed
+                        > 0 =>
+                    {
+                        "completed"
+                    }
                     _ => "pending",
                 };
                 table.row(vec!["-".into(), app.id, state.into()]);
@@ -209,7 +215,7 @@ fn runs_before(task_id: &str) -> u32 {
 
 /// Maps agent IDs to node names. The map is empty if no master responds.
 async fn names(client: &Client) -> BTreeMap<String, String> {
-    let Ok(response) = client.agents().await else { return BTreeMap::new() };
+    let Ok(response) = client.call(op::ListAgents::new()).await else { return BTreeMap::new() };
     let agents = response.parse().unwrap_or_default();
     agents.into_iter().map(|agent| (agent.id, agent.name)).collect()
 }

@@ -6,6 +6,7 @@ use crate::commands::args::GlobalArgs;
 use crate::output::print;
 use crate::table::Table;
 use anyhow::Result;
+use bramble_protocol::operations as op;
 use clap::Args;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -21,7 +22,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: VersionsArgs) -> Re
     let Some(list) = global.print_or_parse(client.app_versions(&args.app).await?)? else {
         return Ok(0);
     };
-    let why = client.why(&args.app).await?.parse().unwrap_or_default();
+    let why = client.call(op::ExplainApp::new(&args.app)).await?.parse().unwrap_or_default();
     let target = why.way_back.unwrap_or_default().version;
     let mut definitions = Vec::new();
     for version in &list.versions {

@@ -61,36 +61,42 @@ pub struct FirstUser {
 }
 
 /// Body of `PUT /v1/bramble/users/{user}`. Omitted fields stay unchanged.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct UserUpdate {
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
     /// Required to change one's own password with a token.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub current_password: Option<String>,
     /// Fail if the user exists.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub create: bool,
     /// Roles by group.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub rights: Option<BTreeMap<String, Role>>,
     /// Roles to grant. The user's roles in other groups stay unchanged.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub grant: BTreeMap<String, Role>,
 }
 
 /// Body of `PUT /v1/bramble/whoami`.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct PasswordChange {
     pub password: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub current_password: Option<String>,
 }
 
 /// Body of `PUT /v1/bramble/users/{user}/tokens/{token}`.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct TokenChange {
     /// Lifetime in days. If omitted, the token is valid until it is removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub days: Option<u32>,
     /// Allows the new token to outlive the token that authenticated the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub current_password: Option<String>,
 }

@@ -11,14 +11,13 @@ use bramble_core::command::Command;
 use bramble_core::deploy::INSTANCES_PER_COMMAND_MAX;
 use bramble_core::model::{InstanceId, JobName, Trigger};
 use bramble_protocol::normalize::job::{Dialect, JobRequest, job, with_arguments};
+use bramble_protocol::operations::NATIVE_PREFIX;
 use bramble_protocol::rest::error::FieldError;
 use http::StatusCode;
 use serde_json::Value;
 
 /// Path prefix of Chronos before version 3.
 const CHRONOS2_PREFIX: &str = "/scheduler/";
-/// Path prefix of bramble's native API.
-const NATIVE_PREFIX: &str = "/v1/bramble/";
 const DONE: StatusCode = StatusCode::NO_CONTENT;
 
 /// `POST iso8601`. A job without a schedule runs once, immediately.

@@ -28,7 +28,6 @@ use uuid::Uuid;
 /// Maximum number of characters that a one-off run's name takes from the definition's id.
 const NAME_CHARS_MAX: usize = 40;
 
-/// `GET /v1/bramble/jobs`.
 pub(crate) fn list(call: &RequestContext) -> Reply {
     let jobs: Vec<JobSummary> = call
         .api()
@@ -37,7 +36,6 @@ pub(crate) fn list(call: &RequestContext) -> Reply {
     reply::json(StatusCode::OK, &jobs)
 }
 
-/// `GET /v1/bramble/jobs/{job}`.
 pub(crate) fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let name = JobName::new(name);
     let (offers, now) = (call.api().leader_state.offers.current(), call.api().store.now());
@@ -150,7 +148,13 @@ fn past(run: &PastRun) -> RunView {
 
 /// `PUT /v1/bramble/jobs/{job}?create=&dryRun=`: creates or replaces a job of any kind from Chronos
 /// JSON. With `create`, fails if the job exists.
-pub(crate) async fn put(call: &RequestContext, name: &str, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn put(
+    call: &RequestContext,
+    name: &str,
+    body: Body,
+    create: bool,
+    dry_run: bool,
+) -> Result<Reply, ApiError> {
     let mut body = body::any_json(&call.headers, body).await?;
     if let Some(job) = body.as_object_mut() {
         let body_name = job.entry("name").or_insert_with(|| name.into());
@@ -162,18 +166,14 @@ pub(crate) async fn put(call: &RequestContext, name: &str, body: Body) -> Result
     }
     let mut details = unknown(&body);
     let exists = || call.api().store.read(|state| state.jobs.contains_key(&JobName::new(name)));
-    if call.query.flag("create", false) && exists() {
+    if create && exists() {
         details.push(FieldError::new("/name", "a job with this name already exists"));
     }
     if !details.is_empty() {
         return Err(ApiError::NotValid { details });
     }
     change::put(call, &body).await?;
-    if call.query.flag("dryRun", false) {
-        Ok(reply::empty(StatusCode::NO_CONTENT))
-    } else {
-        one(call, name)
-    }
+    if dry_run { Ok(reply::empty(StatusCode::NO_CONTENT)) } else { one(call, name) }
 }
 
 /// `PATCH /v1/bramble/jobs/{job}`: disables or enables a job, and changes nothing else.
@@ -198,22 +198,28 @@ pub(crate) async fn patch(
     one(call, name)
 }
 
-/// `DELETE /v1/bramble/jobs/{job}`.
 pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     log::commit(call, Command::RemoveJob { name: JobName::new(name) }).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
-/// `POST /v1/bramble/jobs/{job}/runs?arguments=`.
-pub(crate) async fn run(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    let run = change::start(call, name, call.query.get("arguments")).await?;
+pub(crate) async fn run(
+    call: &RequestContext,
+    name: &str,
+    arguments: Option<&str>,
+) -> Result<Reply, ApiError> {
+    let run = change::start(call, name, arguments).await?;
     let started = RunStarted { job: name.into(), run: run.to_string() };
     Ok(reply::json(StatusCode::CREATED, &started))
 }
 
 /// `DELETE /v1/bramble/jobs/{job}/runs?run=`: stops one run, or all runs if `run` is omitted.
-pub(crate) async fn kill(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    change::kill_runs(call, name, call.query.get("run")).await?;
+pub(crate) async fn kill(
+    call: &RequestContext,
+    name: &str,
+    run: Option<&str>,
+) -> Result<Reply, ApiError> {
+    change::kill_runs(call, name, run).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 

@@ -23,6 +23,7 @@ use crate::call::RequestContext;
 use bramble_core::model::{Permissions, State, TaskId, Time};
 use bramble_master::store::Store;
 use bramble_protocol::native::WhoAmI;
+use bramble_protocol::operations::{self as op, Operation};
 use bramble_protocol::secret::Secret;
 use credentials::Credentials;
 use futures_util::future::BoxFuture;
@@ -35,7 +36,7 @@ use std::sync::Arc;
 use throttle::LoginThrottle;
 
 /// The endpoint at which masters identify a client.
-const WHOAMI_PATH: &str = "/v1/bramble/whoami";
+const WHOAMI_PATH: &str = op::GetCurrentUser::ENDPOINT.path;
 
 /// The identity of a client for authorization.
 #[derive(Clone, Debug, PartialEq, Eq)]

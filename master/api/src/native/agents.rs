@@ -20,14 +20,12 @@ const NAME_BYTES_MAX: usize = 255;
 /// Maximum length of an attribute value, in bytes.
 const VALUE_BYTES_MAX: usize = 1024;
 
-/// `GET agents`.
 pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     let live = LiveAgents::of(call);
     let response = call.api().store.read(|state| views(state, &live));
     Ok(reply::json(StatusCode::OK, &response))
 }
 
-/// `GET agents/{agent}`.
 pub(crate) fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let live = LiveAgents::of(call);
     let response = call.api().store.read(|state| {

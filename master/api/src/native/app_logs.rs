@@ -11,6 +11,7 @@ use axum::body::Body;
 use bramble_core::model::{AgentId, AppId, State, TaskId};
 use bramble_protocol::lines::LinePrefixer;
 use bramble_protocol::message::StreamRequest;
+use bramble_protocol::operations as op;
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use std::collections::BTreeSet;
@@ -38,7 +39,11 @@ pub(crate) struct Source {
 pub(crate) type Prefix = fn(&Source, bool) -> String;
 
 /// `GET logs/{app}?follow=&tail=&since=&timestamps=`: standard output and standard error.
-pub(crate) fn logs_of_app(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
+pub(crate) fn logs_of_app(
+    call: &RequestContext,
+    id: &AppId,
+    op: op::GetAppLogs,
+) -> Result<Reply, ApiError> {
     if !call.api().store.read(|state| state.apps.contains_key(id)) {
         return Err(ApiError::AppUnknown(id.clone()));
     }
@@ -47,7 +52,7 @@ pub(crate) fn logs_of_app(call: &RequestContext, id: &AppId) -> Result<Reply, Ap
         let instance = source.task_id.as_str().split_once(".instance-").map_or("", |(_, id)| id);
         format!("{} {} | ", source.host, instance.chars().take(INSTANCE_CHARS).collect::<String>())
     };
-    let output = merge(call, move |state| sources(state, &id), prefix)?;
+    let output = merge(call, op, move |state| sources(state, &id), prefix)?;
     let next = |mut output: mpsc::Receiver<Vec<u8>>| async move {
         let chunk = output.recv().await?;
         Some((Ok::<_, Infallible>(Bytes::from(chunk)), output))
@@ -67,10 +72,14 @@ pub(crate) fn logs_of_app(call: &RequestContext, id: &AppId) -> Result<Reply, Ap
 /// The request's options are invalid, or too many streams are open.
 pub(crate) fn merge(
     call: &RequestContext,
+    op: op::GetAppLogs,
     select: impl Fn(&State) -> Vec<Source> + Send + Sync + 'static,
     prefix: Prefix,
 ) -> Result<mpsc::Receiver<Vec<u8>>, ApiError> {
-    let (permit, options) = (stream_permit(&call.shared)?, LogOptions::of(call)?);
+    let permit = stream_permit(&call.shared)?;
+    let op::GetAppLogs { follow, tail, since, timestamps, .. } = op;
+    let options =
+        LogOptions::of(&op::GetTaskLogs { follow, tail, since, timestamps, ..<_>::default() })?;
     let (chunks, output) = mpsc::channel(CHUNKS_MAX);
     let shared = call.shared.clone();
     tokio::spawn(async move {

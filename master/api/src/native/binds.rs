@@ -8,7 +8,6 @@ use axum::body::Body;
 use bramble_protocol::native::BindRequest;
 use http::StatusCode;
 
-/// `PUT node/binds/{group}`.
 pub(crate) async fn bind_paths(
     call: &RequestContext,
     group: &str,

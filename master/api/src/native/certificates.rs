@@ -6,7 +6,6 @@ use crate::transport::reply::{self, Reply};
 use bramble_protocol::native::HostCertificates;
 use http::StatusCode;
 
-/// `GET certificates`.
 pub(crate) fn certificates(call: &RequestContext) -> Result<Reply, ApiError> {
     let certificates = (call.api().master()?.certificates)();
     let response = HostCertificates { certificates };

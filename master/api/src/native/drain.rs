@@ -10,43 +10,43 @@ use bramble_core::deploy::{self, DrainStatus, RemainingTask};
 use bramble_core::model::{AgentId, Goal, Instance, State};
 use bramble_core::scheduler::Reason;
 use bramble_protocol::native::{DrainTask, DrainView};
+use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use http::StatusCode;
 
-/// `GET agents/{agent}/drain`.
 pub(crate) fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let response = call.api().store.read(|state| view(state, name))?;
     Ok(reply::json(StatusCode::OK, &response))
 }
 
-/// `POST` and `DELETE agents/{agent}/drain`. Both are idempotent.
-pub(crate) async fn change(
+pub(crate) async fn start_drain(
     call: &RequestContext,
-    name: &str,
-    draining: bool,
+    op: &op::DrainAgent,
 ) -> Result<Reply, ApiError> {
-    let agent_id = call.api().store.read(|state| find(state, name).map(|a| a.id.clone()))?;
-    tracing::info!(%agent_id, draining = draining, "changing agent drain state");
-    let moves_volumes = draining && call.query.flag("moveVolumes", false);
-    if moves_volumes {
+    let store = &call.api().store;
+    let agent_id = store.read(|state| find(state, &op.agent).map(|agent| agent.id.clone()))?;
+    tracing::info!(%agent_id, draining = true, "changing agent drain state");
+    if op.move_volumes {
         super::volumes::require_level(call)?;
     }
-    let evacuate = Command::ChangeVolume(VolumeChange::Evacuate { agent_id: agent_id.clone() });
-    let kills_tasks = draining && call.query.flag("killFrameworkTasks", false);
-    let drained = agent_id.clone();
-    let command =
-        if draining { Command::Drain { agent_id } } else { Command::Undrain { agent_id } };
-    change::commit(call, command).await?;
-    if moves_volumes {
-        change::commit(call, evacuate).await?;
+    change::commit(call, Command::Drain { agent_id: agent_id.clone() }).await?;
+    if op.move_volumes {
+        let evacuate = VolumeChange::Evacuate { agent_id: agent_id.clone() };
+        change::commit(call, Command::ChangeVolume(evacuate)).await?;
     }
-    for kill in call
-        .api()
-        .store
-        .read(|state| if kills_tasks { framework_kills(state, &drained) } else { Vec::new() })
-    {
-        change::commit(call, kill).await?;
+    if op.kill_framework_tasks {
+        for kill in store.read(|state| framework_kills(state, &agent_id)) {
+            change::commit(call, kill).await?;
+        }
     }
+    one(call, &op.agent)
+}
+
+pub(crate) async fn undrain(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    let agent_id =
+        call.api().store.read(|state| find(state, name).map(|agent| agent.id.clone()))?;
+    tracing::info!(%agent_id, draining = false, "changing agent drain state");
+    change::commit(call, Command::Undrain { agent_id }).await?;
     one(call, name)
 }
 

@@ -13,6 +13,7 @@ use bramble_core::model::{State, TaskId};
 use bramble_master::streams::AgentStream;
 use bramble_protocol::message::{Builtin, ExecOptions, StreamRequest};
 use bramble_protocol::native::EXEC_UPGRADE;
+use bramble_protocol::operations as op;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -27,17 +28,16 @@ const COLUMNS: u16 = 80;
 /// Size of the input buffer in bytes.
 const INPUT_BYTES: usize = 16 * 1024;
 
-/// `POST tasks/{name}/exec?arg=...&tty=&rows=&columns=&user=&env=&workdir=&builtin=`.
 pub(crate) async fn exec(
     call: &RequestContext,
-    name: &str,
+    op: op::ExecInTask,
     upgrade: Option<OnUpgrade>,
 ) -> Result<Reply, ApiError> {
     let upgrade = upgrade
         .filter(|_| is_exec_upgrade(&call.headers))
         .ok_or(ApiError::UpgradeNeeded(EXEC_UPGRADE))?;
-    let (permit, stream) = begin(call, name, call.query.flag("tty", false)).await?;
-    let (access, name) = (call.access.clone(), name.to_string());
+    let (permit, stream) = begin(call, &op).await?;
+    let (access, name) = (call.access.clone(), op.task);
     tokio::spawn(async move {
         // Move the whole `Access`; otherwise the async block would capture only its token.
         let (_permit, access) = (permit, access);
@@ -64,11 +64,11 @@ pub(crate) async fn exec(
 /// The task does not exist or is not running, or its agent does not respond.
 pub(super) async fn begin(
     call: &RequestContext,
-    name: &str,
-    tty: bool,
+    op: &op::ExecInTask,
 ) -> Result<(OwnedSemaphorePermit, AgentStream), ApiError> {
-    let command: Vec<String> = call.query.all("arg").map(str::to_string).collect();
-    let options = options(call)?;
+    let name = op.task.as_str();
+    let command = op.arg.clone();
+    let options = options(op)?;
     if command.is_empty() && options.builtin.is_none() {
         return Err(ApiError::Argument(
             "no command given. Pass it as one or more arg= parameters".into(),
@@ -96,33 +96,33 @@ pub(super) async fn begin(
     let request = StreamRequest::Exec {
         task_id: target.task_id.clone(),
         command,
-        tty,
-        rows: call.query.number("rows").unwrap_or(ROWS),
-        columns: call.query.number("columns").unwrap_or(COLUMNS),
+        tty: op.tty,
+        rows: op.rows.unwrap_or(ROWS),
+        columns: op.columns.unwrap_or(COLUMNS),
         bulk: options.builtin.is_some(),
         options,
     };
     Ok((permit, open(call.api(), &target.agent_id, request).await?))
 }
 
-fn options(call: &RequestContext) -> Result<ExecOptions, ApiError> {
-    let text = |key| call.query.get(key).filter(|text| !text.is_empty()).map(str::to_string);
+fn options(op: &op::ExecInTask) -> Result<ExecOptions, ApiError> {
+    let text = |value: &Option<String>| value.clone().filter(|text| !text.is_empty());
     let invalid = |message: &str| Err(ApiError::Argument(message.into()));
-    let builtin = match (call.query.get("builtin"), text("path"), text("name")) {
+    let builtin = match (op.builtin.as_deref(), text(&op.path), text(&op.name)) {
         (None, ..) => None,
         (Some("attach"), ..) => Some(Builtin::Attach),
         (Some("pack"), Some(path), Some(name)) => Some(Builtin::Pack { path, name }),
         (Some("unpack"), Some(path), name) => Some(Builtin::Unpack { path, name }),
         _ => return invalid("builtin: use attach, pack with path and name, or unpack with path"),
     };
-    let env: Vec<String> = call.query.all("env").map(str::to_string).collect();
+    let env = op.env.clone();
     if env.iter().any(|entry| entry.find('=').is_none_or(|at| at == 0) || entry.contains('\0')) {
         return invalid("env: use NAME=VALUE");
     }
-    if text("workdir").is_some_and(|path| !path.starts_with('/')) {
+    if text(&op.workdir).is_some_and(|path| !path.starts_with('/')) {
         return invalid("workdir: use an absolute path");
     }
-    Ok(ExecOptions { user: text("user"), env, workdir: text("workdir"), builtin })
+    Ok(ExecOptions { user: text(&op.user), env, workdir: text(&op.workdir), builtin })
 }
 
 fn is_exec_upgrade(headers: &HeaderMap) -> bool {

@@ -19,6 +19,7 @@ use bramble_master::frameworks::Connection;
 use bramble_master::propose::ProposeError;
 use bramble_protocol::mesos::call::is_role;
 use bramble_protocol::native::{FrameworkTaskView, FrameworkView, Quota, RoleUpdate, RoleView};
+use bramble_protocol::operations as op;
 use http::StatusCode;
 use std::collections::BTreeSet;
 
@@ -95,11 +96,12 @@ fn task_view(
 
 /// Returns the active tasks. With an id in the query and no such task, returns the one that ended last.
 fn selected_tasks(
-    call: &RequestContext,
     state: &State,
+    id: Option<&str>,
+    framework: Option<&str>,
 ) -> Result<Vec<(FrameworkId, FrameworkTaskView)>, ApiError> {
-    let only = call.query.get("framework").map(|name| find(state, name)).transpose()?;
-    let wanted = call.query.get("id").map(String::from);
+    let only = framework.map(|name| find(state, name)).transpose()?;
+    let wanted = id.map(String::from);
     let frameworks =
         state.frameworks.iter().filter(|entry| only.as_ref().is_none_or(|only| only == entry.0));
     let tasks = frameworks.flat_map(|(id, framework)| {
@@ -111,17 +113,25 @@ fn selected_tasks(
     Ok(tasks.map(|(id, framework, task)| (id.clone(), task_view(state, framework, task))).collect())
 }
 
-/// `GET framework-tasks?id=&framework=`.
-pub(crate) fn tasks(call: &RequestContext) -> Result<Reply, ApiError> {
-    let tasks = call.api().store.read(|state| selected_tasks(call, state))?;
+pub(crate) fn tasks(call: &RequestContext, op: &op::ListFrameworkTasks) -> Result<Reply, ApiError> {
+    let tasks = call
+        .api()
+        .store
+        .read(|state| selected_tasks(state, op.id.as_deref(), op.framework.as_deref()))?;
     Ok(reply::json(StatusCode::OK, &Vec::from_iter(tasks.into_iter().map(|task| task.1))))
 }
 
-/// `DELETE framework-tasks?id=&framework=`.
-pub(crate) async fn kill(call: &RequestContext) -> Result<Reply, ApiError> {
-    let task_id =
-        call.query.get("id").ok_or_else(|| ApiError::Argument("id is required".into()))?;
-    let mut tasks = call.api().store.read(|state| selected_tasks(call, state))?;
+pub(crate) async fn kill(
+    call: &RequestContext,
+    op: &op::KillFrameworkTask,
+) -> Result<Reply, ApiError> {
+    let task_id = Some(op.id.as_str())
+        .filter(|id| !id.is_empty())
+        .ok_or_else(|| ApiError::Argument("id is required".into()))?;
+    let mut tasks = call
+        .api()
+        .store
+        .read(|state| selected_tasks(state, Some(task_id), op.framework.as_deref()))?;
     if tasks.len() > 1 {
         let ids = Vec::from_iter(tasks.iter().map(|task| task.0.as_str())).join(", ");
         return Err(ApiError::Argument(format!(
@@ -140,7 +150,6 @@ pub(crate) async fn kill(call: &RequestContext) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &task))
 }
 
-/// `GET frameworks/{framework}`.
 pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let connections = call.api().master()?.frameworks.connections();
     call.api().store.read(|state| {
@@ -156,7 +165,6 @@ pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> 
     })
 }
 
-/// `DELETE frameworks/{framework}`.
 pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let (id, response) = (call.api().store.read(|state| find(state, name))?, get(call, name)?);
     change::commit(call, Command::ChangeFramework { id, change: FrameworkChange::Remove }).await?;
@@ -197,7 +205,6 @@ fn role_view(state: &State, holdings: &Holdings, name: &str) -> RoleView {
     }
 }
 
-/// `PUT roles/{role}`.
 pub(crate) async fn put_role(
     call: &RequestContext,
     name: &str,
@@ -242,12 +249,10 @@ pub(crate) async fn put_role(
     Ok(reply::json(StatusCode::OK, &role))
 }
 
-/// `GET frameworks`.
 pub(crate) fn list(call: &RequestContext) -> Reply {
     reply::json(StatusCode::OK, &views(call))
 }
 
-/// `GET roles`.
 pub(crate) fn roles(call: &RequestContext) -> Reply {
     reply::json(StatusCode::OK, &call.api().store.read(role_views))
 }

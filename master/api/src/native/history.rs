@@ -9,7 +9,6 @@ use bramble_protocol::rest::app::differences;
 use bramble_protocol::timestamp;
 use http::StatusCode;
 
-/// `GET history/{app}`.
 pub(crate) fn history(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let response = call.api().store.read(|state| {
         let record = state.app(id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;

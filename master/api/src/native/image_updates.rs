@@ -32,7 +32,6 @@ pub(crate) async fn pull(call: &RequestContext, body: Body) -> Result<Reply, Api
     Ok(reply::json(StatusCode::OK, &resolved?))
 }
 
-/// `GET updates`.
 pub(crate) fn list(call: &RequestContext) -> Reply {
     let images: Vec<AppImage> = call.api().store.read(|state| {
         let apps = state.apps.values().map(|record| &*record.app);
@@ -57,10 +56,13 @@ fn view(state: &State, app: &App, image: String) -> AppImage {
 
 /// `POST updates/{app}?force=`: deploys the digests that were pulled last, or else restarts the app, which
 /// gives it the images that were loaded last.
-pub(crate) async fn update(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
+pub(crate) async fn update(
+    call: &RequestContext,
+    id: &AppId,
+    force: bool,
+) -> Result<Reply, ApiError> {
     call.require_level(level::DOCKER_LIFECYCLE, FEATURES)?;
-    let (force, _guard) =
-        (call.query.flag("force", false), call.shared.edit_locks.lock_all().await);
+    let _guard = call.shared.edit_locks.lock_all().await;
     let found = call.api().store.read(|state| {
         let app = &state.apps.get(id).ok_or_else(|| Rejection::AppUnknown(id.clone()))?.app;
         let locks = state.locked_by([id]);

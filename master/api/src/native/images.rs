@@ -18,6 +18,7 @@ use bramble_master::streams::AgentStream;
 use bramble_net::read_frame;
 use bramble_protocol::message::{ImageSummary, LoadProgress, StreamRequest};
 use bramble_protocol::native::{ImageView, LoadLine};
+use bramble_protocol::operations as op;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::StatusCode;
@@ -75,16 +76,20 @@ fn merge(agent_images: Vec<(AgentId, ImageSummary)>) -> Vec<ImageView> {
 /// `POST images?agent=&name=&file=`: streams one JSON line per step while the archive is still
 /// uploading. `name` names an image that has no name in its archive; `file` is the archive's file
 /// name.
-pub(crate) async fn load(call: &RequestContext, archive: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn load(
+    call: &RequestContext,
+    archive: Body,
+    op: op::LoadImage,
+) -> Result<Reply, ApiError> {
     if call.shared.is_trial {
         return Err(ApiError::Forbidden(
             "a node in trial mode (--isolation none) cannot run images",
         ));
     }
-    let text = |key| call.query.get(key).filter(|text| !text.is_empty()).map(str::to_string);
-    let (name, file) = (text("name"), text("file"));
+    let name = op.name.filter(|name| !name.is_empty());
+    let file = op.file.filter(|file| !file.is_empty());
     let named_request = StreamRequest::LoadNamed { name: name.clone(), file: file.clone() };
-    let (agents, all_agents) = match call.query.get("agent") {
+    let (agents, all_agents) = match &op.agent {
         Some(agent) => (vec![find_agent(call, agent)?], false),
         None => (wait_for_agents(call).await?, true),
     };
@@ -137,8 +142,12 @@ async fn record_names(shared: &Shared, images: &[ImageView]) {
 
 /// `DELETE images/{name}`: removes the image from every connected agent and responds with the
 /// agents that had it.
-pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    if !call.query.flag("force", false) {
+pub(crate) async fn remove(
+    call: &RequestContext,
+    name: &str,
+    force: bool,
+) -> Result<Reply, ApiError> {
+    if !force {
         let reference = qualified_name(name);
         let user =
             call.api().store.read(|state| Some(state.image_users().get(&reference)?.id.clone()));

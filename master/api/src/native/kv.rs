@@ -40,7 +40,6 @@ fn target(call: &RequestContext, role: Role) -> Result<(SpaceId, String, Paramet
     Ok((space, key, Parameters::parse(call.query.pairs(), call.method == Method::GET)?))
 }
 
-/// `GET kv`.
 pub(crate) fn spaces(call: &RequestContext) -> Reply {
     let spaces = call.shared.api.store.read(|state| state.kv.spaces.clone());
     let visible = spaces.iter().filter(|(id, _)| permit_key_space(call, id, Role::View).is_ok());
@@ -53,13 +52,11 @@ pub(crate) fn spaces(call: &RequestContext) -> Reply {
     reply::json(StatusCode::OK, &views.collect::<Vec<_>>())
 }
 
-/// `DELETE kv?space=`.
 pub(crate) async fn remove_space(call: &RequestContext) -> Result<Reply, ApiError> {
     commit(call, KvCommand::RemoveSpace(space(call, Role::Operate)?)).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
-/// `GET kv/keys?space=&key=`.
 pub(crate) fn get(call: &RequestContext) -> Result<Reply, ApiError> {
     let ((space, key, parameters), store) = (target(call, Role::View)?, &call.shared.api.store);
     let node = store.read(|state| state.kv.space(&space).get(&key, parameters.recursive))?;

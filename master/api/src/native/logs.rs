@@ -10,6 +10,7 @@ use axum::body::Body;
 use bramble_core::model::{State, TaskId, TaskState, Time};
 use bramble_master::streams::{AgentStream, StreamError};
 use bramble_protocol::message::StreamRequest;
+use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -20,9 +21,9 @@ use std::sync::Arc;
 /// An error aborts the response, so that the reader knows that data is missing.
 type Output = stream::BoxStream<'static, io::Result<Bytes>>;
 
-/// `GET tasks/{name}/logs?stderr=&follow=&tail=&since=&timestamps=`.
-pub(crate) async fn logs(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    let (options, stderr) = (LogOptions::of(call)?, call.query.flag("stderr", false));
+pub(crate) async fn logs(call: &RequestContext, op: &op::GetTaskLogs) -> Result<Reply, ApiError> {
+    let &op::GetTaskLogs { task: ref name, stderr, .. } = op;
+    let options = LogOptions::of(op)?;
     let permit = stream_permit(&call.shared)?;
     let output = match call.api().store.read(|state| find(state, name)) {
         Ok(target) => output_of(call.shared.clone(), target, options, stderr).await?,
@@ -52,18 +53,18 @@ pub(super) struct LogOptions {
 }
 
 impl LogOptions {
-    pub(super) fn of(call: &RequestContext) -> Result<Self, ApiError> {
+    pub(super) fn of(op: &op::GetTaskLogs) -> Result<Self, ApiError> {
         let invalid = || {
             ApiError::Argument(
                 "since must be an RFC 3339 timestamp, such as 2026-01-02T15:04:05Z".into(),
             )
         };
-        let since = call.query.get("since").map(|text| timestamp::parse(text).ok_or_else(invalid));
+        let since = op.since.as_deref().map(|text| timestamp::parse(text).ok_or_else(invalid));
         Ok(Self {
-            follow: call.query.flag("follow", false),
-            tail_lines: call.query.number("tail"),
+            follow: op.follow,
+            tail_lines: op.tail,
             since: since.transpose()?,
-            timestamps: call.query.flag("timestamps", false),
+            timestamps: op.timestamps,
         })
     }
 

@@ -9,14 +9,14 @@ use crate::transport::reply::{self, Reply};
 use bramble_core::model::AgentId;
 use bramble_master::membership::administration::Administration;
 use bramble_protocol::native::{MasterView, RemovedNode, Token};
+use bramble_protocol::operations::{self as op, Operation};
 use http::{Method, StatusCode};
 use std::sync::Arc;
 
 /// A master counts as reachable if it sent a message within this time.
 const REACHABLE_SECONDS: u64 = 5;
-const NODE_PATH: &str = "/v1/bramble/nodes/{node+}";
+const NODE_PATH: &str = op::RemoveNode::ENDPOINT.path;
 
-/// `GET masters`.
 pub(crate) fn masters(call: &RequestContext) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &views(call)?))
 }
@@ -38,9 +38,12 @@ fn administration(call: &RequestContext) -> Result<&Arc<Administration>, ApiErro
     Ok(&call.api().master()?.administration)
 }
 
-/// `DELETE nodes/{node}`.
-pub(crate) async fn remove_node(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    super::volumes::take_from(call, name).await?;
+pub(crate) async fn remove_node(
+    call: &RequestContext,
+    name: &str,
+    force: bool,
+) -> Result<Reply, ApiError> {
+    super::volumes::take_from(call, name, force).await?;
     // The task continues even if the client disconnects: a leader that is being removed transfers
     // leadership midway, and the removal must not stop there.
     let (administration, name) = (administration(call)?.clone(), name.to_string());
@@ -59,7 +62,7 @@ pub(crate) async fn remove_node(call: &RequestContext, name: &str) -> Result<Rep
 /// Returns this node, if the request is to remove it and it is still a member. The cluster closes a
 /// node's connections when it removes the node, so the leader's response may never arrive.
 pub(crate) fn own_removal(call: &RequestContext, target: &RouteMatch) -> Option<RemovedNode> {
-    let (api, name) = (call.api(), target.params.text(0));
+    let (api, name) = (call.api(), target.params.first());
     let is_removal = call.method == Method::DELETE && target.resource.path == NODE_PATH;
     let is_own = || name == call.shared.hostname || api.node_id.as_str().starts_with(name);
     (is_removal && is_own() && api.dismissal().is_none()).then(|| RemovedNode {

@@ -38,7 +38,7 @@ pub(super) use app_logs::logs_of_app;
 pub(super) use binds::bind_paths;
 pub(super) use certificates::certificates;
 pub(super) use deployments::{deployments, promote, withdraw};
-pub(super) use drain::{change as set_drain, one as drain};
+pub(super) use drain::{one as drain, start_drain, undrain};
 pub(super) use exec::exec;
 pub(super) use forecast::dry_run;
 pub(super) use history::history;

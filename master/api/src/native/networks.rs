@@ -27,25 +27,18 @@ const LABELS_MAX: usize = 32;
 /// Maximum size of a network's label keys and values together.
 const LABEL_BYTES_MAX: usize = 2048;
 
-/// `GET networks`.
-pub(crate) fn list(call: &RequestContext) -> Reply {
+pub(crate) fn list(call: &RequestContext, with_members: bool) -> Reply {
     let networks = views(call, |_| true);
-    let members = if call.query.flag("members", false) {
-        call.api().store.read(members)
-    } else {
-        BTreeMap::new()
-    };
+    let members = if with_members { call.api().store.read(members) } else { BTreeMap::new() };
     reply::json(StatusCode::OK, &Networks { networks, members })
 }
 
-/// `GET networks/{network}`.
 pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let (network, now) = (find(call, name)?, call.shared.api.store.now());
     let tasks = Some(call.api().store.read(|state| tasks(state, name, now)));
     Ok(reply::json(StatusCode::OK, &NetworkView { tasks, ..network }))
 }
 
-/// `POST networks`.
 pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let body = body::any_json(&call.headers, body).await?;
     let network: NewNetwork = serde_json::from_value(body).map_err(|error| {
@@ -59,7 +52,6 @@ pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, A
     Ok(reply::json(StatusCode::CREATED, &find(call, &name)?))
 }
 
-/// `DELETE networks/{network}`.
 pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     require_level(call)?;
     let network = find(call, name)?;

@@ -15,6 +15,7 @@ use bramble_protocol::message::{
     DiskChange, DiskUse, OsDisks, OsReply, OsRequest, OsSlots, StreamRequest,
 };
 use bramble_protocol::native::{MasterView, OsLog, OsView};
+use bramble_protocol::operations as op;
 use futures_util::future::join_all;
 use http::StatusCode;
 use std::time::Duration;
@@ -51,7 +52,6 @@ fn masters_only(state: &State) -> impl Iterator<Item = OsView> {
     masters.map(|node| view(&node.id.agent(), &node.name, true))
 }
 
-/// `GET agents/{agent}/os`.
 pub(crate) async fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let (id, view) = find_node(call, name)?;
     let slots = Some(slots(call, &id).await?);
@@ -72,17 +72,14 @@ pub(crate) async fn stage(
     images::upload(call, vec![id], StreamRequest::StageOs, file).await
 }
 
-/// `POST agents/{agent}/os/try?alone=&drained=&check=`.
-pub(crate) async fn try_spare(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    if call.query.flag("check", false) {
-        check_restart(call, &find_node(call, name)?.0)?;
+pub(crate) async fn try_spare(call: &RequestContext, op: &op::TryOs) -> Result<Reply, ApiError> {
+    if op.check {
+        check_restart(call, &find_node(call, &op.agent)?.0, op.force)?;
     }
-    let standalone = call.query.flag("alone", false);
-    let drained = call.query.flag("drained", false);
-    send_os_request(call, name, OsRequest::Try { self_confirm: standalone, drained }).await
+    let request = OsRequest::Try { self_confirm: op.alone, drained: op.drained };
+    send_os_request(call, &op.agent, request).await
 }
 
-/// `POST agents/{agent}/os/confirm`.
 pub(crate) async fn confirm(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     send_os_request(call, name, OsRequest::Confirm).await
 }
@@ -103,22 +100,25 @@ async fn send_os_request(
     }
 }
 
-/// `POST agents/{agent}/os/reboot?force=`.
-pub(crate) async fn reboot(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn reboot(
+    call: &RequestContext,
+    name: &str,
+    force: bool,
+) -> Result<Reply, ApiError> {
     let (id, view) = find_node(call, name)?;
-    check_restart(call, &id)?;
+    check_restart(call, &id, force)?;
     change(call, &id, OsRequest::Reboot).await?;
     Ok(reply::json(StatusCode::OK, &view))
 }
 
-/// `POST agents/{agent}/os/shutdown?force=`.
-pub(crate) async fn shut_down(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn shut_down(
+    call: &RequestContext,
+    name: &str,
+    force: bool,
+) -> Result<Reply, ApiError> {
     let (id, view) = find_node(call, name)?;
     let has_others = call.api().store.read(|state| state.nodes.len() > 1);
-    if has_others
-        && !call.query.flag("force", false)
-        && MasterView::needed_for_quorum(&masters(call), id.as_str())
-    {
+    if has_others && !force && MasterView::needed_for_quorum(&masters(call), id.as_str()) {
         return Err(ApiError::Node(format!(
             "without {}, the cluster loses quorum, and its other nodes can no longer be managed. Shut \
              down all nodes at once, or run `bramble os shutdown --force`",
@@ -143,20 +143,26 @@ pub(crate) async fn shut_down_all(call: &RequestContext) -> Result<Reply, ApiErr
     Ok(reply::json(StatusCode::OK, &views.await))
 }
 
-/// `GET agents/{agent}/os/log?saved=`.
-pub(crate) async fn get_log(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    Ok(reply::json(StatusCode::OK, &OsLog { text: log(call, name).await? }))
+pub(crate) async fn get_log(
+    call: &RequestContext,
+    name: &str,
+    saved: bool,
+) -> Result<Reply, ApiError> {
+    Ok(reply::json(StatusCode::OK, &OsLog { text: log(call, name, saved).await? }))
 }
 
-pub(crate) async fn log(call: &RequestContext, name: &str) -> Result<String, ApiError> {
-    let request = OsRequest::Log { saved: call.query.flag("saved", false) };
+pub(crate) async fn log(
+    call: &RequestContext,
+    name: &str,
+    saved: bool,
+) -> Result<String, ApiError> {
+    let request = OsRequest::Log { saved };
     match ask(call, &find_node(call, name)?.0, request).await? {
         OsReply::Log(text) => Ok(text),
         _ => Err(unexpected()),
     }
 }
 
-/// `GET agents/{agent}/os/disks`.
 pub(crate) async fn get_disks(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &disks(call, &find_node(call, name)?.0).await?))
 }
@@ -168,21 +174,20 @@ pub(crate) async fn disks(call: &RequestContext, id: &AgentId) -> Result<OsDisks
     }
 }
 
-/// `PUT agents/{agent}/os/disks/{disk}?force=`.
 pub(crate) async fn use_disk(
     call: &RequestContext,
     (name, disk): (&str, &str),
     body: Body,
+    force: bool,
 ) -> Result<Reply, ApiError> {
     let ((id, view), wanted) = (find_node(call, name)?, parse::<DiskChange>(call, body).await?);
     if wanted.purpose != DiskUse::Mount {
-        check_restart(call, &id)?;
+        check_restart(call, &id, force)?;
     }
     change(call, &id, OsRequest::UseDisk { disk: disk.into(), change: wanted }).await?;
     Ok(reply::json(StatusCode::OK, &view))
 }
 
-/// `DELETE agents/{agent}/os/mounts/{name}`.
 pub(crate) async fn unmount(
     call: &RequestContext,
     (name, mount): (&str, &str),
@@ -196,11 +201,9 @@ fn masters(call: &RequestContext) -> Vec<MasterView> {
     super::master_views(call).unwrap_or_default()
 }
 
-fn check_restart(call: &RequestContext, id: &AgentId) -> Result<(), ApiError> {
+fn check_restart(call: &RequestContext, id: &AgentId, force: bool) -> Result<(), ApiError> {
     let blocker = MasterView::restart_blocker(&masters(call), id.as_str());
-    blocker
-        .filter(|_| !call.query.flag("force", false))
-        .map_or(Ok(()), |why| Err(ApiError::Node(why)))
+    blocker.filter(|_| !force).map_or(Ok(()), |why| Err(ApiError::Node(why)))
 }
 
 async fn change(call: &RequestContext, id: &AgentId, request: OsRequest) -> Result<(), ApiError> {

@@ -20,7 +20,6 @@ use std::collections::BTreeSet;
 /// The fields that are not part of an app's configuration.
 const UNCOMPARED: [&str; 5] = ["instances", "scaling", "version", "versionInfo", "ports"];
 
-/// `POST plan`.
 pub(crate) async fn plan(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let request = serde_json::from_value(body::any_json(&call.headers, body).await?);
     let request = request.map_err(|_| {

@@ -18,7 +18,6 @@ use bramble_protocol::{HTTPS_CA_SECRET, is_cluster_secret};
 use http::StatusCode;
 use serde_json::Value;
 
-/// `GET secrets`.
 pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     let response = call.api().store.read(|state| Secrets {
         secrets: state.secrets.iter().map(|(name, record)| view(state, name, record)).collect(),
@@ -27,7 +26,12 @@ pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
 }
 
 /// `PUT secrets/{name}`: the body is the value, or `{"value": "..."}` if the content type is JSON.
-pub(crate) async fn put(call: &RequestContext, name: &str, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn put(
+    call: &RequestContext,
+    name: &str,
+    body: Body,
+    if_changed: bool,
+) -> Result<Reply, ApiError> {
     let name = validate_name(name)?;
     authorization::permit_name(call, name)?;
     let bytes = body::read(&call.headers, body).await?;
@@ -48,7 +52,7 @@ pub(crate) async fn put(call: &RequestContext, name: &str, body: Body) -> Result
         let stored = vault.open(state, name).ok().flatten();
         stored.is_some_and(|stored| stored.expose() == value.expose())
     };
-    if !(call.query.flag("ifChanged", false) && call.api().store.read(is_stored)) {
+    if !(if_changed && call.api().store.read(is_stored)) {
         change::with_propose_timeout(vault.put(name, &value)).await??;
         tracing::info!(name, "secret stored");
     }
@@ -79,12 +83,16 @@ fn cross_signed(call: &RequestContext, new_ca: Secret) -> Result<Secret, ApiErro
 }
 
 /// `DELETE secrets/{name}`. Running tasks keep the secret; new tasks that need it stay pending.
-pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn remove(
+    call: &RequestContext,
+    name: &str,
+    force: bool,
+) -> Result<Reply, ApiError> {
     let name = validate_name(name)?;
     authorization::permit_name(call, name)?;
     let view = call.api().store.read(|state| Some(view(state, name, state.secrets.get(name)?)));
     let view = view.ok_or_else(|| ApiError::SecretUnknown(name.into()))?;
-    if name == HTTPS_CA_SECRET && !call.query.flag("force", false) {
+    if name == HTTPS_CA_SECRET && !force {
         return Err(ApiError::Forbidden(
             "this is the cluster's CA for HTTPS. Without it, every login and every client that trusts \
              it stops working. To remove it anyway, use --force (force=true)",

@@ -40,11 +40,10 @@ const DEFAULT: &str = "default";
 const AUTO: &str = "auto";
 const NONE: &str = "none";
 
-/// `GET settings?node=`.
-pub(crate) fn get(call: &RequestContext) -> Reply {
+pub(crate) fn get(call: &RequestContext, node: Option<&str>) -> Reply {
     let settings = call.api().store.read(|state| state.settings.clone());
     let proxies = settings.trusted_proxies.join(",");
-    let node = named_node(call).map_or(settings.all_nodes, |name| settings.of_node(name));
+    let node = node.map_or(settings.all_nodes, |name| settings.of_node(name));
     let response = json!({
         DROPOUT_TOLERANCE: settings.dropout_tolerance_ms.map_or(AUTO.into(), |ms| format!("{}s", ms / 1000)),
         NETWORK_RANGE: settings.network_range.map_or(AUTO.into(), |range| range.to_string()),
@@ -60,13 +59,18 @@ pub(crate) fn get(call: &RequestContext) -> Reply {
 }
 
 /// `PATCH settings?node=`: settings that the body omits stay unchanged. One invalid value rejects all.
-pub(crate) async fn patch(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn patch(
+    call: &RequestContext,
+    body: Body,
+    force: bool,
+    node: Option<&str>,
+) -> Result<Reply, ApiError> {
     let body = body::any_json(&call.headers, body).await?;
     let changes = body.as_object().ok_or_else(|| invalid("", "must be an object".into()))?;
     // The command replaces all settings, so concurrent requests would undo each other's changes.
     let _guard = call.shared.edit_locks.lock_all().await;
     let mut settings = call.api().store.read(|state| state.settings.clone());
-    let node = named_node(call);
+
     if let Some(node) = node
         && !call.api().store.read(|state| state.nodes.values().any(|known| known.name == node))
     {
@@ -94,14 +98,10 @@ pub(crate) async fn patch(call: &RequestContext, body: Body) -> Result<Reply, Ap
     if NETWORK_SETTINGS.iter().any(|name| changes.contains_key(*name)) {
         call.require_level(level::NETWORKS, "network settings")?;
     }
-    let (masters, force) = (master_addresses(call), call.query.flag("force", false));
+    let masters = master_addresses(call);
     call.api().store.read(|state| check(state, &settings, &masters, force))?;
     change::commit(call, Command::PutSettings { settings }).await?;
-    Ok(get(call))
-}
-
-fn named_node(call: &RequestContext) -> Option<&str> {
-    call.query.get("node").filter(|name| !name.is_empty())
+    Ok(get(call, node))
 }
 
 fn invalid(name: &str, message: String) -> ApiError {

@@ -36,7 +36,6 @@ pub(crate) async fn status(call: &RequestContext) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &response))
 }
 
-/// `GET node`.
 pub(crate) fn own_node(call: &RequestContext) -> Result<Reply, ApiError> {
     let (id, name) = (call.api().node_id.to_string(), call.shared.hostname.clone());
     let version = Some(env!("CARGO_PKG_VERSION").to_string());

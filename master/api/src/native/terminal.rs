@@ -10,6 +10,7 @@ use crate::transport::websocket::{Handshake, WebSocket};
 use bramble_master::streams::AgentStream;
 use bramble_net::{read_frame, write_frame};
 use bramble_protocol::message::{ExecInput, ExecOutput};
+use bramble_protocol::operations as op;
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt, StreamExt};
 use hyper::upgrade::OnUpgrade;
@@ -25,14 +26,25 @@ struct Size {
     columns: u16,
 }
 
-/// `GET tasks/{name}/terminal?arg=...&rows=&columns=`.
 pub(crate) async fn terminal(
     call: &RequestContext,
-    name: &str,
+    op: op::OpenTerminal,
     upgrade: Option<OnUpgrade>,
 ) -> Result<Reply, ApiError> {
     let handshake = Handshake::of(call, upgrade)?;
-    let (permit, stream) = begin(call, name, true).await?;
+    let op::OpenTerminal { task, arg, rows, columns, user, env, workdir } = op;
+    let exec = op::ExecInTask {
+        task,
+        arg,
+        rows,
+        columns,
+        user,
+        env,
+        workdir,
+        tty: true,
+        ..<_>::default()
+    };
+    let (permit, stream) = begin(call, &exec).await?;
     Ok(handshake.accept(call, async move |browser| {
         let _permit = permit;
         relay_session(browser, stream).await;

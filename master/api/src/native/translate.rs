@@ -23,12 +23,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// `POST translate?project=`: the body is a `docker run` line or a compose file.
-pub(crate) async fn translate(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn translate(
+    call: &RequestContext,
+    body: Body,
+    project: Option<&str>,
+) -> Result<Reply, ApiError> {
     let bytes = body::read(&call.headers, body).await?;
     let text = String::from_utf8(bytes).map_err(|_| {
         ApiError::Argument("the text is not valid UTF-8. Save the file as UTF-8".into())
     })?;
-    let project = call.query.get("project").unwrap_or_default().to_string();
+    let project = project.unwrap_or_default().to_string();
     let is_project = !looks_like_run(&text);
     let (apps, cluster) = cluster(call);
     let is_current = cluster.is_current;

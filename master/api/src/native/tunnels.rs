@@ -28,12 +28,10 @@ const EVALUATION_INTERVAL: Duration = Duration::from_millis(50);
 /// The reports of the connected agents.
 type Reports = BTreeMap<AgentId, TunnelReport>;
 
-/// `GET tunnels`.
 pub(crate) fn get(call: &RequestContext) -> Reply {
     reply::json(StatusCode::OK, &status(call))
 }
 
-/// `POST tunnels/check`.
 pub(crate) async fn post_check(call: &RequestContext) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &check(call).await?))
 }

@@ -33,7 +33,6 @@ const USER_BODY_HINT: &str =
 const DAYS_MAX: u32 = 3650;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// `GET whoami`.
 pub(crate) fn whoami(call: &RequestContext) -> Result<Reply, ApiError> {
     let response = match &call.principal {
         Principal::User(login) => {
@@ -44,13 +43,11 @@ pub(crate) fn whoami(call: &RequestContext) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &response))
 }
 
-/// `GET users`.
 pub(crate) fn users(call: &RequestContext) -> Result<Reply, ApiError> {
     let users = call.api().store.read(|state| state.users.iter().map(view).collect());
     Ok(reply::json(StatusCode::OK, &Users { users }))
 }
 
-/// `PUT users/{user}`.
 pub(crate) async fn put_user(
     call: &RequestContext,
     name: &str,
@@ -121,7 +118,6 @@ async fn enable_https(call: &RequestContext) {
     }
 }
 
-/// `DELETE users/{user}`.
 pub(crate) async fn remove_user(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     commit(call, validate_name(name)?, UserChange::Remove).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
@@ -158,7 +154,6 @@ pub(crate) async fn put_token(
     Ok(reply::json(StatusCode::CREATED, &response))
 }
 
-/// `DELETE users/{user}/tokens/{token}`.
 pub(crate) async fn remove_token(
     call: &RequestContext,
     (user, name): (&str, &str),
@@ -194,7 +189,6 @@ pub(crate) async fn put_own_token(
     put_token(call, (current_user(call)?, name), body).await
 }
 
-/// `DELETE whoami/tokens/{token}`.
 pub(crate) async fn remove_own_token(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     remove_token(call, (current_user(call)?, name)).await
 }

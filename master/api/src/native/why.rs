@@ -24,7 +24,6 @@ const SECOND_MS: u64 = 1000;
 /// Maximum number of tasks whose progress is shown.
 const PROGRESS_MAX: usize = 10;
 
-/// `GET /v1/bramble/why/{app}`.
 pub(crate) async fn why(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let offers = call.api().leader_state.offers.current();
     let store = &call.api().store;

@@ -1,7 +1,7 @@
 //! Checks real responses against the OpenAPI description. The tests' HTTP client passes every
 //! response through [`check_response`].
 
-use super::{PREFIX, document, template};
+use super::{NATIVE_PREFIX, document, template};
 use crate::endpoint::find;
 use crate::testing::client::TestResponse;
 use boon::{Compiler, Schemas};
@@ -31,7 +31,7 @@ fn validate(schema: &Value, body: &Value) -> Result<(), String> {
 fn mismatch(method: &str, target: &str, response: &TestResponse) -> Result<(), String> {
     let path = target.split('?').next().unwrap_or_default();
     let found = method.parse().ok().and_then(|method| find(&method, path));
-    let Some(found) = found.filter(|found| found.resource.path.starts_with(PREFIX)) else {
+    let Some(found) = found.filter(|found| found.resource.path.starts_with(NATIVE_PREFIX)) else {
         return Ok(());
     };
     let operation = &STRICT["paths"][template(found.resource.path)][method.to_lowercase()];
@@ -60,9 +60,7 @@ fn mismatch(method: &str, target: &str, response: &TestResponse) -> Result<(), S
 /// Panics if the response of an endpoint under `/v1/bramble` does not match its description.
 pub(crate) fn check_response(method: &str, target: &str, response: &TestResponse) {
     if let Err(reason) = mismatch(method, target, response) {
-        panic!(
-            "{method} {target} does not match api/openapi/operations.rs: {reason}\n{response:?}"
-        );
+        panic!("{method} {target} does not match its declaration: {reason}\n{response:?}");
     }
 }
 

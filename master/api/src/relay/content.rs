@@ -1,11 +1,12 @@
 //! Buffers the body of a request so that it can be resent when possible.
 
 use crate::call::Content;
-use crate::endpoint::{PathBehavior, RouteMatch};
+use crate::endpoint::RouteMatch;
 use crate::error::ApiError;
 use crate::limits::RESENT_BYTES_MAX;
 use crate::transport::body;
 use axum::body::{Body, HttpBody};
+use bramble_protocol::operations::PathBehavior;
 use bytes::Bytes;
 use http::HeaderMap;
 use hyper::upgrade::OnUpgrade;

@@ -27,7 +27,7 @@ pub(crate) use head::{
 
 use super::call::{Content, RequestContext};
 use super::dispatch;
-use super::endpoint::{PathBehavior, RouteMatch, ServedBy};
+use super::endpoint::RouteMatch;
 use super::error::ApiError;
 use super::limits::{LEADER_RETRY_DELAY, LEADER_TIMEOUT};
 use super::transport::accept::{self, JSON, TEXT};
@@ -35,6 +35,8 @@ use super::transport::reply::Reply;
 use bramble_core::model::State;
 use bramble_master::masters::LeaderRoute;
 use bramble_master::propose::ProposeError;
+use bramble_protocol::operations::{self as op, Operation};
+use bramble_protocol::operations::{PathBehavior, ServedBy};
 use content::ReplayableContent;
 use forward::forward;
 use http::header::WARNING;
@@ -43,7 +45,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Load balancers poll this path and need an explicit response when there is no leader.
-const LEADER_PATH: &str = "/v2/leader";
+const LEADER_PATH: &str = op::GetLeader::ENDPOINT.path;
 /// Marks a response that may lack recent changes.
 const STALE_HEADER: HeaderName = HeaderName::from_static("x-bramble-stale");
 

@@ -18,12 +18,13 @@ pub(super) fn confine<B>(request: &mut Request<B>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::endpoint::{self, Requirement};
-    use crate::endpoints;
+    use crate::endpoint;
+    use bramble_protocol::operations::Requirement;
 
     #[test]
     fn no_request_reaches_another_endpoint() {
-        let own = endpoints::all().map(|resource| resource.path.replace(['{', '}', '+', '*'], ""));
+        let own = bramble_protocol::operations::resources()
+            .map(|resource| resource.path.replace(['{', '}', '+', '*'], ""));
         for path in own.chain(["*".into(), "http://host/v2/apps".into(), "host:80".into()]) {
             for prefix in ["", "/..", "/%2e%2e", "/v1.44/../..", "//"] {
                 for method in ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"] {

@@ -7,7 +7,6 @@ pub(super) mod cors;
 mod docker;
 mod idle;
 pub(super) mod listen;
-pub(super) mod path;
 pub(super) mod query;
 pub(super) mod reply;
 pub(crate) mod websocket;

@@ -8,6 +8,7 @@ use crate::native::app_logs::{self, Source};
 use crate::transport::reply::Reply;
 use crate::transport::websocket::Handshake;
 use bramble_core::model::{AgentId, AppId, InstanceId, State, TaskId, role_at};
+use bramble_protocol::operations as op;
 use futures_util::{SinkExt, StreamExt};
 use hyper::upgrade::OnUpgrade;
 use tokio_tungstenite::tungstenite::Message;
@@ -15,23 +16,25 @@ use tokio_tungstenite::tungstenite::Message;
 /// `GET /ui/logs/{app}?instance=`, with the options of the API's logs.
 pub(crate) fn logs(
     call: &RequestContext,
-    path: &str,
+    op: op::UiLogs,
     upgrade: Option<OnUpgrade>,
 ) -> Result<Reply, ApiError> {
-    let id = AppId::new(format!("/{path}"));
+    let op::UiLogs { app, instance, follow, tail, since, timestamps } = op;
+    let id = AppId::new(format!("/{app}"));
     if call.principal.user().is_some_and(|login| role_at(&login.permissions, id.as_str()).is_none())
     {
         return Err(ApiError::AppUnknown(id));
     }
     let handshake = Handshake::of(call, upgrade)?;
-    let instance = call.query.get("instance").map(InstanceId::new);
+    let instance = instance.map(InstanceId::new);
     let select = move |state: &State| {
         let mut all = exited(state, &id);
         all.extend(app_logs::sources(state, &id));
         all.retain(|source| instance.is_none() || source.task_id.instance() == instance);
         all
     };
-    let mut chunks = app_logs::merge(call, select, prefix)?;
+    let options = op::GetAppLogs { app, follow, tail, since, timestamps };
+    let mut chunks = app_logs::merge(call, options, select, prefix)?;
     Ok(handshake.accept(call, async move |mut socket| {
         loop {
             let chunk = tokio::select! {

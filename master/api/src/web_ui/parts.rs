@@ -85,8 +85,12 @@ pub(crate) async fn os(call: &RequestContext, agent: &str) -> Result<Reply, ApiE
     Ok(page(StatusCode::OK, parts::system(key(call, "os").request(), &system)))
 }
 
-pub(crate) async fn os_log(call: &RequestContext, agent: &str) -> Result<Reply, ApiError> {
-    let text = native::os::log(call, agent).await?;
+pub(crate) async fn os_log(
+    call: &RequestContext,
+    agent: &str,
+    saved: bool,
+) -> Result<Reply, ApiError> {
+    let text = native::os::log(call, agent, saved).await?;
     Ok(page(StatusCode::OK, parts::system_log(language(&call.headers), &text)))
 }
 

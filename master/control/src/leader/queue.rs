@@ -55,6 +55,7 @@ fn first_reasons(per_agent: &[(AgentId, Vec<Reason>)]) -> BTreeMap<&'static str,
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bramble_core::model::AppId;
     use bramble_core::model::{InstanceId, Resources};
 
     fn offer(agent: &str) -> Offer {

@@ -2,14 +2,13 @@
 
 use super::document::icon;
 use crate::format;
+use bramble_protocol::operations::Route;
 use maud::{Markup, html};
 use serde_json::Value;
 
 pub struct Action<'a> {
     label: &'a str,
-    method: &'static str,
-    /// The URL-encoded API path.
-    path: String,
+    route: Route,
     body: Option<String>,
     /// The subject and the text of the confirmation.
     confirmation: Option<(String, String)>,
@@ -19,11 +18,10 @@ pub struct Action<'a> {
 }
 
 impl<'a> Action<'a> {
-    pub fn new(label: &'a str, method: &'static str, path: String) -> Self {
+    pub fn new(label: &'a str, route: impl Into<Route>) -> Self {
         Self {
             label,
-            method,
-            path,
+            route: route.into(),
             body: None,
             confirmation: None,
             is_destructive: false,
@@ -33,8 +31,13 @@ impl<'a> Action<'a> {
     }
 
     /// A `DELETE` request that needs a confirmation, which says what happens to data.
-    pub fn delete(label: &'a str, path: String, subject: &str, consequence: &str) -> Self {
-        Self::new(label, "DELETE", path).confirm(subject, consequence).destructive()
+    pub fn delete(
+        label: &'a str,
+        route: impl Into<Route>,
+        subject: &str,
+        consequence: &str,
+    ) -> Self {
+        Self::new(label, route).confirm(subject, consequence).destructive()
     }
 
     pub fn body(self, body: &Value) -> Self {
@@ -74,7 +77,7 @@ impl<'a> Action<'a> {
     fn render(&self, class: &str) -> Markup {
         let confirmation = self.confirmation.as_ref();
         html! {
-            button type="button" class=(class) data-method=(self.method) data-path=(self.path) data-body=[&self.body]
+            button type="button" class=(class) data-method=(self.route.method()) data-path=(self.route.uri) data-body=[&self.body]
                 data-subject=[confirmation.map(|texts| &texts.0)] data-confirm=[confirmation.map(|texts| &texts.1)]
                 data-destructive[self.is_destructive] data-then=[self.next_page] disabled[self.is_disabled] {
                 (self.label) @if confirmation.is_some() { "…" }

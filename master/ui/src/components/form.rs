@@ -2,6 +2,7 @@
 
 use super::document::icon;
 use crate::texts::Language;
+use bramble_protocol::operations::Route;
 use maud::{Markup, Render, html};
 use serde_json::Value;
 
@@ -114,23 +115,21 @@ pub fn field_error(message: Option<&str>) -> Markup {
 
 /// A form that sends a request to the API.
 ///
-/// In the path and the body, `{name}` stands for the value of a field. In the body, `{+name}` is
+/// In the body and in a [`template`], `{name}` stands for the value of a field. In the body, `{+name}` is
 /// its value as a number and `{?name}` as a boolean; empty fields are omitted. The body `"{=name}"`
 /// sends a field's text as it is.
 pub struct Form<'a> {
     pub title: &'a str,
     pub submit: &'a str,
-    pub method: &'static str,
-    /// The URL-encoded API path.
-    pub path: String,
+    pub route: Route,
     pub body: Value,
     /// A field of the response to show, in which case the dialog stays open.
     pub result: Option<&'static str>,
 }
 
 impl<'a> Form<'a> {
-    pub fn new(title: &'a str, method: &'static str, path: impl Into<String>, body: Value) -> Self {
-        Self { title, submit: title, method, path: path.into(), body, result: None }
+    pub fn new(title: &'a str, route: impl Into<Route>, body: Value) -> Self {
+        Self { title, submit: title, route: route.into(), body, result: None }
     }
 
     /// Renders the form in a dialog that an [`opener`] with the same ID shows.
@@ -139,7 +138,7 @@ impl<'a> Form<'a> {
             id,
             self.title,
             html! {
-                form.stack data-method=(self.method) data-path=(self.path) data-body=(self.body) autocomplete="off" {
+                form.stack data-method=(self.route.method()) data-path=(self.route.uri) data-body=(self.body) autocomplete="off" {
                     (fields)
                     @if let Some(field) = self.result { output data-result=(field) {} }
                     div.row.end {
@@ -152,6 +151,12 @@ impl<'a> Form<'a> {
             },
         )
     }
+}
+
+/// Keeps the `{name}` placeholders in an operation's parameters, which must not contain a user's text.
+pub fn template(route: impl Into<Route>) -> Route {
+    let route = route.into();
+    Route { uri: route.uri.replace("%7B", "{").replace("%7D", "}"), ..route }
 }
 
 pub fn dialog(id: &str, title: &str, content: Markup) -> Markup {

@@ -8,6 +8,7 @@ use crate::texts::Language;
 use crate::{format, links};
 use bramble_core::condition::Health;
 use bramble_core::model::{App, Role};
+use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -197,7 +198,7 @@ fn group_row(
         @let prefix = format!("{path}/");
         @let count = context.apps.iter().filter(|health| health.record.app.id.as_str().starts_with(&prefix))
             .count();
-        (Action::delete(t.delete_group(), format!("/v2/groups{}", links::encode(path)), path,
+        (Action::delete(t.delete_group(), op::RemoveGroup::new(path), path,
             &t.confirm_delete_group(count)).item())
     } };
     table.group(&format!("{path}/"), title, menu(&t.actions_for(path), items));

@@ -6,10 +6,9 @@ use crate::components::{
 use crate::context::Context;
 use crate::texts::Language;
 use bramble_core::model::{BackupSchedule, BackupSettings, PlainVolumeCopy, Retention};
+use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::{Value, json};
-
-const PATH: &str = "/v1/bramble/backups/schedule";
 
 pub(super) fn view(context: &Context<'_>) -> Markup {
     let (t, backups) = (context.t, context.state.backups.as_ref());
@@ -24,11 +23,11 @@ pub(super) fn view(context: &Context<'_>) -> Markup {
     let paused = backups.settings.paused;
     let items = html! {
         (opener("backups", "", t.edit(), &values(&backups.settings)))
-        (Action::new(if paused { t.resume() } else { t.disable() }, "PATCH", PATH.into()).body(&json!({"paused": !paused})).item())
-        (Action::delete(t.delete(), PATH.into(), t.scheduled_backups(), t.confirm_unschedule()).item())
+        (Action::new(if paused { t.resume() } else { t.disable() }, op::ChangeBackupSchedule::new()).body(&json!({"paused": !paused})).item())
+        (Action::delete(t.delete(), op::RemoveBackupSchedule::new(), t.scheduled_backups(), t.confirm_unschedule()).item())
     };
     let controls = html! { div.row {
-        (Action::new(t.run_now(), "POST", format!("{PATH}/run")).enabled_if(backups.request.is_none()).button())
+        (Action::new(t.run_now(), op::RequestBackup::new()).enabled_if(backups.request.is_none()).button())
         (menu(&t.actions_for(t.scheduled_backups()), items))
         (dialog(t, false))
     } };
@@ -74,13 +73,12 @@ fn dialog(t: Language, is_new: bool) -> Markup {
         "sshKey": "{sshKey}", "knownHosts": "{knownHosts}", "schedule": "{schedule}", "timeZone": "{timeZone}",
         "plainVolumes": "{plainVolumes}", "keepDaily": "{+daily}", "keepWeekly": "{+weekly}", "keepMonthly": "{+monthly}",
     });
-    let path = if is_new { format!("{PATH}?run=true") } else { PATH.into() };
     let password = |label, name| Input { required: is_new, ..Input::new_password(label, name) };
     let text = |label, name| Input { kind: "textarea", ..Input::new(label, name) };
     let Retention { daily, weekly, monthly } = Retention::default();
     let [daily, weekly, monthly] = [daily, weekly, monthly].map(|count| count.to_string());
     let copies = [("pause", t.pause_apps()), ("live", t.copy_live())];
-    Form { submit: t.save(), ..Form::new(t.schedule_backups(), "PATCH", path, body) }.dialog(t, "backups", html! {
+    Form { submit: t.save(), ..Form::new(t.schedule_backups(), op::ChangeBackupSchedule::new().run(is_new), body) }.dialog(t, "backups", html! {
         (Input { hint: t.repository_hint(), ..Input::required(t.repository(), "repository").example("s3:https://s3.example.com/home") })
         div.row.fields {
             (Input::new(t.access_key(), "key"))

@@ -6,6 +6,7 @@ use crate::texts::Language;
 use crate::{format, links};
 use bramble_core::condition::{self, Phase};
 use bramble_core::model::{ActionKind, AppRecord, Deployment, Role};
+use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use std::cmp::Ordering;
 
@@ -115,18 +116,14 @@ pub(super) fn progress(
 }
 
 fn actions(context: &Context<'_>, deployment: &Deployment) -> Markup {
-    let (t, affected, id) =
-        (context.t, deployment.affected(), links::encode(deployment.id.as_str()));
+    let (t, affected, id) = (context.t, deployment.affected(), deployment.id.as_str());
     let is_staged = affected.iter().any(|app| context.state.staged_rollout(app).is_some());
-    let decide = |label, verb: &str| {
-        Action::new(label, "POST", format!("/v1/bramble/deployments/{id}/{verb}"))
-    };
     html! { div.row { @if affected.iter().all(|app| context.request.may(Role::Operate, app.as_str())) {
         @if is_staged {
-            (decide(t.promote(), "promote").enabled_if(deployment.can_be_promoted()).button())
-            (decide(t.withdraw(), "withdraw").confirm("", t.confirm_withdraw()).button())
+            (Action::new(t.promote(), op::PromoteDeployment::new(id)).enabled_if(deployment.can_be_promoted()).button())
+            (Action::new(t.withdraw(), op::WithdrawDeployment::new(id)).confirm("", t.confirm_withdraw()).button())
         } @else {
-            (Action::delete(t.roll_back(), format!("/v2/deployments/{id}"), "", t.confirm_roll_back())
+            (Action::delete(t.roll_back(), op::CancelDeployment::new(id), "", t.confirm_roll_back())
                 .button())
         }
     } } }

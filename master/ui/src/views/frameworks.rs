@@ -6,6 +6,7 @@ use crate::reasons::untranslated;
 use crate::{format, links};
 use bramble_core::model::{BYTES_PER_MIB, FrameworkId, MesosState, Role};
 use bramble_protocol::native::FrameworkView;
+use bramble_protocol::operations as op;
 use maud::{Markup, html};
 
 fn memory(mib: f64) -> String {
@@ -21,8 +22,13 @@ fn status(context: &Context<'_>, framework: &FrameworkView) -> Markup {
 }
 
 fn teardown<'a>(context: &Context<'a>, framework: &FrameworkView) -> Option<Action<'a>> {
-    let (t, path) = (context.t, format!("/v1/bramble/frameworks/{}", framework.id));
-    let action = Action::delete(t.tear_down(), path, &framework.name, t.confirm_teardown());
+    let t = context.t;
+    let action = Action::delete(
+        t.tear_down(),
+        op::TearDownFramework::new(&framework.id),
+        &framework.name,
+        t.confirm_teardown(),
+    );
     context.request.may(Role::Operate, "/").then(|| action.then("/ui/frameworks"))
 }
 
@@ -120,7 +126,7 @@ pub(crate) fn one(context: &Context<'_>, id: &str) -> Option<View> {
             _ => Tone::Bad,
         };
         let logs = html! { @for (name, is_stderr) in [("stdout", false), ("stderr", true)] {
-            a href={ "/ui/api/v1/bramble/tasks/" (container) "/logs?stderr=" (is_stderr) } { (name) }
+            a href=(links::api(op::GetTaskLogs::new(&container).stderr(is_stderr))) { (name) }
         } };
         table.row(
             &format!("{task_id} {container}"),

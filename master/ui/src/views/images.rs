@@ -2,10 +2,11 @@
 
 use crate::components::{Action, Header, Table, empty, icon, menu, part, section};
 use crate::context::{Context, Request, View};
-use crate::{format, links};
+use crate::format;
 use bramble_core::level;
 use bramble_core::model::Role;
 use bramble_protocol::native::ImageView;
+use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +18,7 @@ const NODES_MAX: usize = 4;
 
 pub(crate) fn view(context: &Context<'_>) -> View {
     let (t, may_change) = (context.t, context.request.may(Role::Operate, "/"));
-    let prune =
-        Action::delete(t.prune_images(), "/v1/bramble/images".into(), "", t.confirm_prune());
+    let prune = Action::delete(t.prune_images(), op::PruneImages::new(), "", t.confirm_prune());
     View::new(
         t.images(),
         html! {
@@ -58,7 +58,7 @@ fn updates(context: &Context<'_>) -> Markup {
         .flat_map(|app| app.tagged_images())
         .filter(|name| !state.image_names.contains_key(name))
         .collect();
-    let check = Action::new(t.check_updates(), "POST", "/v1/bramble/pulls".into())
+    let check = Action::new(t.check_updates(), op::ResolveImages::new())
         .body(&json!({"images": tags, "policy": "always"}));
     let mut table = Table::new(&[t.app(), t.image(), ""]);
     for app in apps().filter(|app| state.updated_app(app).is_some()) {
@@ -67,9 +67,8 @@ fn updates(context: &Context<'_>) -> Markup {
         } else {
             t.confirm_update_image()
         };
-        let update =
-            Action::new(t.update_image(), "POST", format!("/v1/bramble/updates{}", app.id))
-                .confirm(app.id.as_str(), consequence);
+        let update = Action::new(t.update_image(), op::UpdateAppImages::new(app.id.as_str()))
+            .confirm(app.id.as_str(), consequence);
         table.row(
             app.id.as_str(),
             [
@@ -99,10 +98,9 @@ pub(crate) fn list(
         nodes.sort();
         let others = nodes.split_off(nodes.len().min(NODES_MAX)).len();
         nodes.extend((others > 0).then(|| t.more(others)));
-        let path = format!("/v1/bramble/images/{}", links::encode(&image.reference));
         let items = html! {
             @if request.may(Role::Operate, "/") {
-                (Action::delete(t.remove(), path, &image.reference, t.confirm_remove_image()).item())
+                (Action::delete(t.remove(), op::RemoveImage::new(&image.reference), &image.reference, t.confirm_remove_image()).item())
             }
         };
         table.row(

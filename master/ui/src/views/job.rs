@@ -10,6 +10,7 @@ use bramble_core::condition;
 use bramble_core::model::{Cause, InstanceId, JobName, JobRecord, Time, Trigger};
 use bramble_core::scheduler::run_pending_reason;
 use bramble_protocol::chronos::JobView;
+use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use std::cmp::Reverse;
 
@@ -58,7 +59,8 @@ fn definition(context: &Context<'_>, record: &JobRecord) -> Markup {
         @if record.job.trigger == Trigger::Single || !jobs::may_change(context, record) {
             pre.card tabindex="0" { (json) }
         } @else {
-            form.card.pad.stack.code data-method="PUT" data-path=(jobs::api_path(record)) data-body=r#""{=definition}""# {
+            @let route = op::Route::from(op::PutJob::new(record.job.name.as_str()));
+            form.card.pad.stack.code data-method=(route.method()) data-path=(route.uri) data-body=r#""{=definition}""# {
                 (Input {
                     kind: "textarea",
                     value: &json,

@@ -2,13 +2,15 @@
 
 use super::job_graph;
 use crate::components::{
-    Action, Form, Header, Input, Table, Tone, badge, empty, menu, opener, paginate, search, time,
+    Action, Form, Header, Input, Table, Tone, badge, empty, menu, opener, paginate, search,
+    template, time,
 };
 use crate::context::{Context, View};
 use crate::texts::Language;
 use crate::{format, links};
 use bramble_core::model::{JobRecord, Outcome, Role, Rule, Trigger};
 use bramble_protocol::chronos::{JobView, schedule};
+use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
@@ -74,29 +76,26 @@ pub(super) fn may_change(context: &Context<'_>, record: &JobRecord) -> bool {
     context.request.may(Role::Operate, record.job.name.path().as_str())
 }
 
-pub(super) fn api_path(record: &JobRecord) -> String {
-    format!("/v1/bramble/jobs/{}", links::encode(record.job.name.as_str()))
-}
-
 pub(super) fn run_now(t: Language, record: &JobRecord) -> Action<'static> {
-    Action::new(t.run_now(), "POST", format!("{}/runs", api_path(record)))
+    Action::new(t.run_now(), op::StartRun::new(record.job.name.as_str()))
 }
 
 /// The menu entries of a job.
 pub(super) fn actions(context: &Context<'_>, record: &JobRecord) -> Markup {
-    let (t, job, path) = (context.t, &record.job, api_path(record));
+    let t = context.t;
+    let job = &record.job;
     let mut toggled = json!(JobView::of(record));
     toggled["disabled"] = Value::Bool(!job.disabled);
     html! {
         @if context.state.has_run(&job.name) {
-            (Action::delete(t.stop_runs(), format!("{path}/runs"), job.name.as_str(),
+            (Action::delete(t.stop_runs(), op::StopRuns::new(job.name.as_str()), job.name.as_str(),
                 t.confirm_kill_runs()).item())
         }
         @if job.trigger != Trigger::Single {
-            (Action::new(if job.disabled { t.enable() } else { t.disable() }, "PUT", path.clone())
+            (Action::new(if job.disabled { t.enable() } else { t.disable() }, op::PutJob::new(job.name.as_str()))
                 .body(&toggled).item())
         }
-        (Action::delete(t.delete(), path, job.name.as_str(), t.confirm_remove_job()).then("/ui/jobs")
+        (Action::delete(t.delete(), op::RemoveJob::new(job.name.as_str()), job.name.as_str(), t.confirm_remove_job()).then("/ui/jobs")
             .item())
     }
 }
@@ -171,7 +170,7 @@ fn create_dialog(t: Language) -> Markup {
     });
     Form {
         submit: t.create(),
-        ..Form::new(t.create_job(), "PUT", "/v1/bramble/jobs/{name}?create=true", body)
+        ..Form::new(t.create_job(), template(op::PutJob::new("{name}").create(true)), body)
     }.dialog(t, "job", html! {
         div.row.fields {
             (Input::required(t.name(), "name").example("backup"))

@@ -6,6 +6,7 @@ use crate::components::{
 use crate::context::{Context, View};
 use crate::links;
 use bramble_core::model::Role;
+use bramble_protocol::operations as op;
 use maud::html;
 use serde_json::{Value, json};
 
@@ -22,10 +23,9 @@ pub(crate) fn view(context: &Context<'_>) -> View {
             apps.chain(network.jobs.iter().map(|name| links::job(name))).collect();
         let others = members.split_off(members.len().min(MEMBERS_MAX)).len();
         members.extend((others > 0).then(|| html! { (t.more(others)) }));
-        let path = format!("/v1/bramble/networks/{}", links::encode(&network.name));
         let items = html! {
             @if may_change && members.is_empty() {
-                (Action::delete(t.delete(), path, &network.name, t.confirm_delete_network()).item())
+                (Action::delete(t.delete(), op::RemoveNetwork::new(&network.name), &network.name, t.confirm_delete_network()).item())
             }
         };
         table.row(
@@ -49,7 +49,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
     let body = json!({"name": "{name}", "internal": "{?internal}"});
     let form = Form {
         submit: t.create(),
-        ..Form::new(t.create_network(), "POST", "/v1/bramble/networks", body)
+        ..Form::new(t.create_network(), op::CreateNetwork::new(), body)
     };
     let actions = html! { @if may_change {
         (opener("network", "button primary", t.create_network(), &Value::Null))

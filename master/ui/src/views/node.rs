@@ -11,6 +11,7 @@ use crate::{format, links};
 use bramble_core::alerts::AlertSubject;
 use bramble_core::condition;
 use bramble_core::model::{Agent, AgentId, Occurrence, Role};
+use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
@@ -130,11 +131,11 @@ fn tasks(context: &Context<'_>, id: &AgentId) -> Markup {
 }
 
 fn attributes(context: &Context<'_>, id: &AgentId) -> Markup {
-    let (t, path) = (context.t, format!("/v1/bramble/agents/{}", links::encode(id.as_str())));
+    let t = context.t;
     let is_admin = context.request.may(Role::Admin, "/");
     let mut table = Table::new(&[t.name(), t.value(), ""]);
     for (name, value) in context.state.attributes_of(id) {
-        let remove = Action::new(t.remove(), "PATCH", path.clone())
+        let remove = Action::new(t.remove(), op::ChangeAgent::new(id.as_str()))
             .body(&json!({"attributes": {&name: null}}));
         let items = html! {
             @if is_admin { (remove.confirm(&name, t.confirm_remove_attribute()).destructive().item()) }
@@ -143,7 +144,11 @@ fn attributes(context: &Context<'_>, id: &AgentId) -> Markup {
     }
     let form = Form {
         submit: t.save(),
-        ..Form::new(t.set_attribute(), "PATCH", path, json!({"attributes": {"{name}": "{value}"}}))
+        ..Form::new(
+            t.set_attribute(),
+            op::ChangeAgent::new(id.as_str()),
+            json!({"attributes": {"{name}": "{value}"}}),
+        )
     };
     let controls = html! { @if is_admin {
         (opener("attribute", "button", t.set_attribute(), &Value::Null))

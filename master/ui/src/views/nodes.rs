@@ -6,6 +6,7 @@ use crate::components::{
 use crate::context::{Context, View};
 use crate::links;
 use bramble_core::model::{Agent, AgentId, NodeId, NodeRole, Resources, Role};
+use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -83,7 +84,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
     }
     let actions = html! { @if context.request.may(Role::Admin, "/") {
         (opener("join", "button primary", t.add_node(), &Value::Null)) (join_dialog(context))
-        (menu(t.more_actions(), Action::new(t.shut_down_all(), "POST", "/v1/bramble/os/shutdown".into())
+        (menu(t.more_actions(), Action::new(t.shut_down_all(), op::ShutDownAllNodes::new())
             .confirm("", t.confirm_shut_down_all()).destructive().item()))
     } };
     View::new(
@@ -141,21 +142,20 @@ pub(super) fn role(context: &Context<'_>, agent: &Agent) -> Markup {
 
 /// The menu entries of a node.
 pub(super) fn actions(context: &Context<'_>, agent: &Agent) -> Markup {
-    let (t, id, name) = (context.t, links::encode(agent.id.as_str()), agent.name.as_str());
-    let path = format!("/v1/bramble/agents/{id}/drain");
+    let (t, id, name) = (context.t, agent.id.as_str(), agent.name.as_str());
     let has_volumes =
         context.state.volumes.values().any(|volume| volume.node.as_ref() == Some(&agent.id));
     html! { @if context.request.may(Role::Admin, "/") {
         @if context.state.is_draining(&agent.id) {
-            (Action::new(t.undrain(), "DELETE", path).item())
+            (Action::new(t.undrain(), op::UndrainAgent::new(id)).item())
         } @else {
-            (Action::new(t.drain(), "POST", path.clone()).confirm(name, t.confirm_drain()).item())
+            (Action::new(t.drain(), op::DrainAgent::new(id)).confirm(name, t.confirm_drain()).item())
             @if has_volumes {
-                (Action::new(t.drain_with_volumes(), "POST", format!("{path}?moveVolumes=true"))
+                (Action::new(t.drain_with_volumes(), op::DrainAgent::new(id).move_volumes(true))
                     .confirm(name, t.confirm_drain_volumes()).item())
             }
         }
-        (Action::delete(t.remove_node(), format!("/v1/bramble/nodes/{id}"), name,
+        (Action::delete(t.remove_node(), op::RemoveNode::new(id), name,
             t.confirm_remove_node()).then("/ui/machines").item())
     } }
 }

@@ -1,10 +1,13 @@
 //! The names and users of secrets. Values are never shown.
 
-use crate::components::{Action, Form, Header, Input, Table, empty, menu, opener, paginate, time};
+use crate::components::{
+    Action, Form, Header, Input, Table, empty, menu, opener, paginate, template, time,
+};
 use crate::context::{Context, View};
 use crate::links;
 use bramble_core::model::Role;
 use bramble_protocol::is_cluster_secret;
+use bramble_protocol::operations as op;
 use maud::html;
 use serde_json::{Value, json};
 
@@ -18,10 +21,9 @@ pub(crate) fn view(context: &Context<'_>) -> View {
         let mut users: Vec<_> = apps.iter().map(|id| links::app(id.as_str())).collect();
         users.extend(jobs.iter().map(|job| links::job(job.as_str())));
         users.extend(is_cluster_secret(name).then(|| html! { (t.cluster_secret()) }));
-        let path = format!("/v1/bramble/secrets/{}", links::encode(name));
         let items = html! { @if request.may(Role::Operate, name) && !is_cluster_secret(name) {
             (opener("secret", "", t.replace_value(), &json!({"name": name})))
-            (Action::delete(t.delete(), path, name, t.confirm_remove_secret()).item())
+            (Action::delete(t.delete(), op::RemoveSecret::new(name), name, t.confirm_remove_secret()).item())
         } };
         table.row(
             name,
@@ -39,7 +41,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
     }
     let form = Form {
         submit: t.save(),
-        ..Form::new(t.secret(), "PUT", "/v1/bramble/secrets/{name}", json!({"value": "{value}"}))
+        ..Form::new(t.secret(), template(op::PutSecret::new("{name}")), json!({"value": "{value}"}))
     };
     let actions = html! { @if request.is_operator() {
         (opener("secret", "button primary", t.add_secret(), &Value::Null))

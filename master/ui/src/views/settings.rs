@@ -1,12 +1,13 @@
 //! The user's account, other users, the settings of nodes, the masters and backups.
 
 use crate::components::{
-    Action, Form, Header, Input, Select, Table, empty, menu, opener, part, section, time,
+    Action, Form, Header, Input, Select, Table, empty, menu, opener, part, section, template, time,
 };
 use crate::context::{Context, View};
 use crate::links;
 use crate::texts::Language;
 use bramble_core::model::{Role, User};
+use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
@@ -46,14 +47,13 @@ fn account(context: &Context<'_>, name: &str) -> Markup {
     };
     let password = Form::new(
         t.change_password(),
-        "PUT",
-        "/v1/bramble/whoami",
+        op::ChangeOwnPassword::new(),
         json!({"password": "{password}", "currentPassword": "{current}"}),
     );
     let body = json!({"days": "{+days}", "currentPassword": "{current}"});
     let token = Form {
         result: Some("token"),
-        ..Form::new(t.create_token(), "PUT", "/v1/bramble/whoami/tokens/{token}", body)
+        ..Form::new(t.create_token(), template(op::CreateOwnToken::new("{token}")), body)
     };
     let controls = html! { div.row {
         (opener("password", "button", t.change_password(), &Value::Null))
@@ -74,21 +74,14 @@ fn account(context: &Context<'_>, name: &str) -> Markup {
             },
             time::ago(token.created_at),
             token.expires_at.map_or_else(|| html! { (t.never()) }, time::until),
-            menu(&t.actions_for(name), revoke(t, "/v1/bramble/whoami", name, t.revoke())),
+            menu(&t.actions_for(name), revoke(t, op::RevokeOwnToken::new(name), name, t.revoke())),
         ]);
     }
     section(&t.account_of(name), controls, html! { @if !table.is_empty() { (table.finish(t)) } })
 }
 
-/// `owner` is the API path of the token's user.
-fn revoke(t: Language, owner: &str, token: &str, label: &str) -> Markup {
-    Action::delete(
-        label,
-        format!("{owner}/tokens/{}", links::encode(token)),
-        token,
-        t.confirm_revoke(),
-    )
-    .item()
+fn revoke(t: Language, route: impl Into<op::Route>, token: &str, label: &str) -> Markup {
+    Action::delete(label, route, token, t.confirm_revoke()).item()
 }
 
 fn users(context: &Context<'_>) -> Markup {
@@ -104,7 +97,7 @@ fn users(context: &Context<'_>) -> Markup {
         (Select { label: t.role(), name: "role", options: &roles })
         (Input { value: "/", ..Input::required(t.group(), "group") })
     } };
-    let form = |title, body| Form::new(title, "PUT", "/v1/bramble/users/{name}", body);
+    let form = |title, body| Form::new(title, template(op::PutUser::new("{name}")), body);
     let grant = json!({"{group}": "{role}"});
     // Separate forms, so that a new password never changes a role.
     let controls = html! { div {
@@ -163,7 +156,11 @@ fn node_settings(context: &Context<'_>) -> Markup {
     let body = json!({NAMES[0]: "{volumes}", NAMES[1]: "{privileged}", NAMES[2]: "{port}"});
     let form = Form {
         submit: t.save(),
-        ..Form::new(t.node_settings(), "PATCH", "/v1/bramble/settings?node={node}", body)
+        ..Form::new(
+            t.node_settings(),
+            template(op::ChangeSettings::new().node(Some("{node}"))),
+            body,
+        )
     };
     let dialog = form.dialog(
         t,
@@ -180,8 +177,7 @@ fn node_settings(context: &Context<'_>) -> Markup {
 }
 
 fn user_row(t: Language, name: &str, user: &User) -> [Markup; 4] {
-    let (path, values) =
-        (format!("/v1/bramble/users/{}", links::encode(name)), json!({"name": name}));
+    let values = json!({"name": name});
     let role = |role| match role {
         Role::View => t.role_view(),
         Role::Operate => t.role_operate(),
@@ -190,8 +186,8 @@ fn user_row(t: Language, name: &str, user: &User) -> [Markup; 4] {
     let items = html! {
         (opener("role", "", t.set_role(), &values))
         (opener("reset", "", t.reset_password(), &values))
-        @for token in user.tokens.keys() { (revoke(t, &path, token, &t.revoke_token(token))) }
-        (Action::delete(t.delete(), path, name, t.confirm_delete_user()).item())
+        @for token in user.tokens.keys() { (revoke(t, op::RevokeToken::new(name, token), token, &t.revoke_token(token))) }
+        (Action::delete(t.delete(), op::RemoveUser::new(name), name, t.confirm_delete_user()).item())
     };
     [
         html! { (name) },

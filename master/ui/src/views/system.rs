@@ -7,6 +7,7 @@ use crate::context::Request;
 use crate::{format, links};
 use bramble_core::model::{AgentId, Role};
 use bramble_protocol::message::{OsDisk, OsDisks, OsSlots};
+use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
@@ -19,24 +20,19 @@ pub struct NodeSystem<'a> {
 }
 
 impl NodeSystem<'_> {
-    fn path(&self, rest: &str) -> String {
-        format!("/v1/bramble/agents/{}{rest}", links::encode(self.id.as_str()))
-    }
-
     pub(crate) fn render(&self, request: Request<'_>) -> Markup {
         html! { div.stack { (self.os(request)) (self.disks(request)) } }
     }
 
     fn os(&self, request: Request<'_>) -> Markup {
         let (t, slots) = (request.language, self.slots);
-        let power = |label, path, text| {
-            Action::new(label, "POST", self.path(path)).confirm(self.name, text)
-        };
+        let power =
+            |label, route: op::Route, text| Action::new(label, route).confirm(self.name, text);
         let logs = [("os-log", t.system_log(), ""), ("saved-log", t.saved_logs(), "?saved=true")];
         let controls = html! { @if request.may(Role::Admin, "/") { div.row {
             label.button {
                 (t.update_os()) "…"
-                input.sr type="file" accept=".update" data-os-update=(self.path(""))
+                input.sr type="file" accept=".update" data-os-update=(self.id)
                     data-version=(slots.version) data-title={ (t.update_os()) ": " (self.name) }
                     data-label=(t.update_os()) data-question=(t.confirm_update_os("{version}"))
                     data-downgrade=(t.downgrade_warning(&slots.version)) data-uploading=(t.uploading())
@@ -44,8 +40,8 @@ impl NodeSystem<'_> {
             }
             (menu(t.os_actions(), html! {
                 @for (id, title, _) in logs { (opener(id, "", title, &Value::Null)) }
-                (power(t.reboot(), "/os/reboot", t.confirm_reboot()).item())
-                (power(t.shut_down(), "/os/shutdown", t.confirm_shut_down()).destructive().item())
+                (power(t.reboot(), op::RebootNode::new(self.id.as_str()).into(), t.confirm_reboot()).item())
+                (power(t.shut_down(), op::ShutDownNode::new(self.id.as_str()).into(), t.confirm_shut_down()).destructive().item())
             }))
             @for (id, title, query) in logs {
                 @let url = format!("/ui/part/os-log/{}{query}", links::encode(self.id.as_str()));
@@ -102,14 +98,10 @@ impl NodeSystem<'_> {
         section(t.disks(), html! {}, content)
     }
 
-    fn disk_path(&self, disk: &OsDisk) -> String {
-        self.path(&format!("/os/disks/{}", links::encode(&disk.name)))
-    }
-
     fn actions(&self, request: Request<'_>, disk: &OsDisk) -> Markup {
         let t = request.language;
         let action = |label, purpose: &str, erase: bool| {
-            Action::new(label, "PUT", self.disk_path(disk))
+            Action::new(label, op::UseDisk::new(self.id.as_str(), &disk.name))
                 .body(&json!({"id": disk.id, "use": purpose, "erase": erase}))
         };
         let erasing = |label, purpose, effect: &str| {
@@ -126,7 +118,7 @@ impl NodeSystem<'_> {
                 (action(t.move_data_here(), "data", false).confirm(&disk.name, t.confirm_move_data()).item())
             }
             @for name in &disk.mounts {
-                (Action::delete(t.unmount(), self.path(&format!("/os/mounts/{}", links::encode(name))),
+                (Action::delete(t.unmount(), op::UnmountDisk::new(self.id.as_str(), name),
                     &format!("/mnt/{name}"), t.confirm_unmount()).item())
             }
         }
@@ -136,7 +128,7 @@ impl NodeSystem<'_> {
         let t = request.language;
         let title = if erase { t.format_and_mount() } else { t.mount_disk() };
         let body = json!({"id": disk.id, "use": "mount", "name": "{name}", "erase": erase});
-        Form::new(title, "PUT", self.disk_path(disk), body).dialog(t, &dialog_id(disk, erase), html! {
+        Form::new(title, op::UseDisk::new(self.id.as_str(), &disk.name), body).dialog(t, &dialog_id(disk, erase), html! {
             @if erase { p.tone.bad { (t.erase_warning(describe(disk))) } }
             (Input { hint: t.mount_hint(), ..Input::required(t.name(), "name").example("media") })
         })

@@ -4,6 +4,7 @@ use crate::components::Header;
 use crate::context::{Context, View};
 use crate::{assets, links};
 use bramble_core::model::TaskId;
+use bramble_protocol::operations as op;
 use maud::html;
 
 pub(crate) const SCRIPT: &str = "terminal.js";
@@ -39,7 +40,7 @@ pub(crate) fn view(context: &Context<'_>, task: &str) -> View {
             ..Header::default()
         })
         div.terminal-frame {
-            div #terminal data-url={ "/ui/api/v1/bramble/tasks/" (links::encode(task)) "/terminal?arg=sh" } {}
+            div #terminal data-url=(links::api(op::OpenTerminal::new(task).arg(&["sh".into()]))) {}
         }
         p #terminal-keys .row {
             @for (label, text) in KEYS {

@@ -1,6 +1,6 @@
 //! One volume: its copies and snapshots, and the actions that move or restore it.
 
-use super::volumes::{self, api_path};
+use super::volumes;
 use crate::components::{
     Action, Form, Header, Select, Table, badge, checkbox, empty, facts, icon, menu, opener, part,
     section, time,
@@ -10,6 +10,7 @@ use crate::reasons::untranslated;
 use crate::{format, links};
 use bramble_core::model::AgentId;
 use bramble_protocol::native::{OperationView, VolumeView};
+use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
@@ -70,7 +71,8 @@ pub(crate) fn view(context: &Context<'_>, name: &str) -> Option<View> {
 
 /// The buttons and dialogs for a move and a failover.
 fn relocation(context: &Context<'_>, volume: &VolumeView) -> Markup {
-    let (t, path, nodes) = (context.t, api_path(volume), context.nodes());
+    let t = context.t;
+    let nodes = context.nodes();
     let others =
         nodes.iter().filter(|agent| agent.reachable && agent.id.as_str() != volume.agent_id);
     let destinations: Vec<(&str, &str)> =
@@ -88,7 +90,7 @@ fn relocation(context: &Context<'_>, volume: &VolumeView) -> Markup {
     html! {
         @if is_online && !destinations.is_empty() {
             (opener("move", "button", t.move_volume(), &Value::Null))
-            (Form::new(t.move_volume(), "POST", format!("{path}/move"), json!({"node": "{node}"}))
+            (Form::new(t.move_volume(), op::MoveVolume::new(&volume.id), json!({"node": "{node}"}))
                 .dialog(t, "move", html! {
                 p {
                     @if volume.replication.is_some() {
@@ -101,7 +103,7 @@ fn relocation(context: &Context<'_>, volume: &VolumeView) -> Markup {
         @if !copies.is_empty() {
             (opener("failover", if is_online { "button" } else { "button primary" }, t.fail_over(),
                 &Value::Null))
-            (Form::new(t.fail_over(), "POST", format!("{path}/failover"),
+            (Form::new(t.fail_over(), op::FailOverVolume::new(&volume.id),
                 json!({"node": "{node}", "force": "{?force}"})).dialog(t, "failover", html! {
                 p { (t.failover_hint()) }
                 ul { @for copy in &copies { li { (copy.host) " " (volumes::copy_state(t, copy)) } } }
@@ -119,7 +121,7 @@ fn progress(
     may_change: bool,
 ) -> Markup {
     let (t, copied_bytes, total_bytes) = (context.t, operation.copied_bytes, operation.total_bytes);
-    let cancel = Action::new(t.cancel(), "DELETE", format!("{}/operation", api_path(volume)));
+    let cancel = Action::new(t.cancel(), op::CancelVolumeOperation::new(&volume.id));
     html! { section.card.pad.alert.busy {
         (icon("busy"))
         div {
@@ -154,10 +156,11 @@ fn copies(context: &Context<'_>, volume: &VolumeView) -> Markup {
 }
 
 fn snapshots(context: &Context<'_>, volume: &VolumeView, may_change: bool) -> Markup {
-    let (t, path, name) = (context.t, api_path(volume), volumes::name(volume));
+    let t = context.t;
+    let name = volumes::name(volume);
     let mut table = Table::new(&[t.snapshot(), t.kind(), t.created(), t.nodes(), ""]);
     for snapshot in volume.snapshots.iter().rev() {
-        let (id, encoded) = (&snapshot.id, links::encode(&snapshot.id));
+        let id = &snapshot.id;
         let kind = match snapshot.kind.as_str() {
             "scheduled" => t.scheduled(),
             "manual" => t.manual(),
@@ -165,14 +168,14 @@ fn snapshots(context: &Context<'_>, volume: &VolumeView, may_change: bool) -> Ma
             "imported" => t.imported(),
             _ => t.replaced_data(),
         };
-        let roll_back = Action::new(t.roll_back(), "POST", format!("{path}/rollback"))
+        let roll_back = Action::new(t.roll_back(), op::RollBackVolume::new(&volume.id))
             .body(&json!({"snapshot": id}));
         let items = html! { @if may_change {
-            a href={ "/ui/api" (path) "/archive?snapshot=" (encoded) }
+            a href=(links::api(op::ExportVolume::new(&volume.id).snapshot(Some(id))))
             download={ (name) "-" (id) ".tar" } { (t.export()) }
             (roll_back.confirm(id, t.confirm_snapshot_rollback()).item())
             @if snapshot.kind != "scheduled" {
-                (Action::delete(t.delete(), format!("{path}/snapshots/{encoded}"), id,
+                (Action::delete(t.delete(), op::RemoveSnapshot::new(&volume.id, id), id,
                     t.confirm_delete_snapshot()).item())
             }
         } };
@@ -189,7 +192,7 @@ fn snapshots(context: &Context<'_>, volume: &VolumeView, may_change: bool) -> Ma
     }
     let can_take = may_change && volume.replication.is_some() && !volume.host.is_empty();
     let take = html! {
-        @if can_take { (Action::new(t.take_snapshot(), "POST", format!("{path}/snapshots")).button()) }
+        @if can_take { (Action::new(t.take_snapshot(), op::TakeSnapshot::new(&volume.id)).button()) }
     };
     let hint = html! { @if volume.replication.is_none() {
         p.muted { (t.snapshots_hint()) }

@@ -9,6 +9,7 @@ use crate::texts::Language;
 use crate::{format, links};
 use bramble_core::model::Role;
 use bramble_protocol::native::{ReplicaView, VolumeState, VolumeView};
+use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -45,7 +46,7 @@ fn create_dialog(t: Language) -> Markup {
     let body = json!({"name": "{name}", "size": "{size}", "copies": "{+copies}", "node": "{node}",
         "group": "{group}"});
     let copies = [("", t.not_replicated()), ("1", t.snapshots_only()), ("2", "2"), ("3", "3")];
-    Form { submit: t.create(), ..Form::new(t.create_volume(), "POST", "/v1/bramble/volumes", body) }
+    Form { submit: t.create(), ..Form::new(t.create_volume(), op::CreateVolume::new(), body) }
         .dialog(
             t,
             "volume",
@@ -106,10 +107,6 @@ pub(super) fn name(volume: &VolumeView) -> &str {
     volume.name.as_deref().unwrap_or(&volume.id)
 }
 
-pub(super) fn api_path(volume: &VolumeView) -> String {
-    format!("/v1/bramble/volumes/{}", links::encode(&volume.id).replace('/', "%2F"))
-}
-
 pub(super) fn may_change(request: Request<'_>, volume: &VolumeView) -> bool {
     request.may(Role::Operate, if volume.scope.is_empty() { "/" } else { &volume.scope })
 }
@@ -119,11 +116,11 @@ pub(super) fn actions(request: Request<'_>, volume: &VolumeView) -> Markup {
     let (t, name) = (request.language, self::name(volume));
     html! { @if may_change(request, volume) {
         @if volume.name.is_some() && !volume.host.is_empty() {
-            a href={ "/ui/api" (api_path(volume)) "/archive" }
+            a href=(links::api(op::ExportVolume::new(&volume.id)))
             download={ (name) ".tar" } { (t.export()) }
         }
         @if matches!(volume.state, VolumeState::Kept | VolumeState::LeftOver) {
-            (Action::delete(t.delete(), api_path(volume), name, t.confirm_remove_volume())
+            (Action::delete(t.delete(), op::RemoveVolume::new(&volume.id), name, t.confirm_remove_volume())
                 .then("/ui/volumes").item())
         }
     } }

@@ -8,6 +8,7 @@ use crate::output::{note, write};
 use crate::platform::input_bytes;
 use anyhow::{Context, Result, bail};
 use bramble_protocol::native::{VolumeSettings, VolumeState, VolumeView};
+use bramble_protocol::operations as op;
 use bytes::Bytes;
 use http::StatusCode;
 use http_body_util::{BodyExt, StreamBody};
@@ -27,18 +28,19 @@ pub(super) async fn export(client: &Client, name: &str, snapshot: Option<&str>) 
             "refusing to write an archive to a terminal. Run `bramble volume export {name} > FILE.tar`"
         );
     }
-    let volume = match client.volume(name, io::stderr().is_terminal()).await {
-        // Orphaned data is found only by measuring.
-        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
-            client.volume(name, true).await
-        }
-        response => response,
-    };
+    let volume =
+        match client.call(op::GetVolume::new(name).usage(Some(io::stderr().is_terminal()))).await {
+            // Orphaned data is found only by measuring.
+            Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
+                client.call(op::GetVolume::new(name).usage(Some(true))).await
+            }
+            response => response,
+        };
     let volume = volume?.parse()?;
     if snapshot.is_none() && volume.replication.is_none() && volume.state == VolumeState::Used {
         note!("note: {name} is in use, so files that change during the export may be inconsistent");
     }
-    let mut archive = client.export_volume(name, snapshot).await?;
+    let mut archive = client.download(op::ExportVolume::new(name).snapshot(snapshot)).await?;
     let bar = progress_bar(volume.used_bytes.filter(|_| snapshot.is_none()));
     while let Some(frame) = archive.frame().await {
         let frame = frame.context("the export was interrupted, and the archive is incomplete")?;
@@ -71,9 +73,9 @@ pub(super) async fn import(client: &Client, global: &GlobalArgs, name: &str) -> 
     let body =
         StreamBody::new(futures_util::stream::poll_fn(move |context| received.poll_recv(context)));
     import_with(client, name, async {
-        let begun = client.import_volume(name, BodyExt::boxed(body)).await;
+        let begun = client.upload(op::ImportVolume::new(name), BodyExt::boxed(body)).await;
         bar.finish_and_clear();
-        begun
+        begun?.parse()
     })
     .await?;
     finish(client, global, name, &format!("imported {name}\n")).await
@@ -85,17 +87,22 @@ pub(crate) async fn import_with(
     name: &str,
     send: impl Future<Output = Result<VolumeView>>,
 ) -> Result<()> {
-    let is_new = match client.volume(name, false).await {
+    let is_new = match client.call(op::GetVolume::new(name).usage(Some(false))).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => true,
         response => response.map(|_| false)?,
     };
     if is_new {
-        client.create_volume(&VolumeSettings { name: Some(name.into()), ..<_>::default() }).await?;
+        client
+            .send(
+                op::CreateVolume::new(),
+                &VolumeSettings { name: Some(name.into()), ..<_>::default() },
+            )
+            .await?;
     }
     let begun = send.await;
     if begun.is_err() && is_new {
         // The import's error matters more than a failure to clean up.
-        let _ = client.remove_volume(name, false).await;
+        let _ = client.call(op::RemoveVolume::new(name)).await;
     }
     replace_data(client, begun.context("nothing was imported")?).await
 }

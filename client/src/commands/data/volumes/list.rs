@@ -6,6 +6,7 @@ use crate::output::{escape_line, print, print_json};
 use crate::table::{Table, age, size};
 use anyhow::Result;
 use bramble_protocol::native::{VolumeState, VolumeView};
+use bramble_protocol::operations as op;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -13,7 +14,9 @@ use std::collections::BTreeSet;
 const DATE_CHARS: usize = 10;
 
 pub(super) async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let Some(volumes) = global.print_or_parse(client.volumes().await?)? else { return Ok(0) };
+    let Some(volumes) = global.print_or_parse(client.call(op::ListVolumes::new()).await?)? else {
+        return Ok(0);
+    };
     table(volumes).print()?;
     Ok(0)
 }
@@ -62,7 +65,7 @@ fn state_label(volume: &VolumeView) -> String {
 /// Returns a notice about the volumes that are retained after an app is removed, or an empty string
 /// if the app has no volumes.
 pub(crate) async fn retention_notice(client: &Client, app: &str) -> Result<String> {
-    let volumes = client.volumes().await?.parse()?;
+    let volumes = client.call(op::ListVolumes::new()).await?.parse()?;
     let belongs_to_app = |volume: &&VolumeView| {
         let is_same_app = |owner: &str| owner.trim_matches('/') == app.trim_matches('/');
         !volume.named
@@ -102,7 +105,9 @@ fn copies(volume: &VolumeView) -> String {
 }
 
 pub(super) async fn inspect(client: &Client, global: &GlobalArgs, name: &str) -> Result<u8> {
-    let Some(volume) = global.print_or_parse(client.volume(name, true).await?)? else {
+    let Some(volume) =
+        global.print_or_parse(client.call(op::GetVolume::new(name).usage(Some(true))).await?)?
+    else {
         return Ok(0);
     };
     let mut fields = vec![
@@ -151,7 +156,8 @@ pub(super) async fn inspect(client: &Client, global: &GlobalArgs, name: &str) ->
 }
 
 pub(super) async fn snapshots(client: &Client, global: &GlobalArgs, name: &str) -> Result<u8> {
-    let snapshots = client.volume(name, false).await?.parse()?.snapshots;
+    let snapshots =
+        client.call(op::GetVolume::new(name).usage(Some(false))).await?.parse()?.snapshots;
     if global.json {
         return print_json(&json!(snapshots)).map(|()| 0);
     }

@@ -18,6 +18,7 @@ use crate::commands::args::{GlobalArgs, name};
 use crate::output::{note, print};
 use anyhow::{Result, bail};
 use bramble_protocol::native::{VolumeAction, VolumeSettings};
+use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
 
 #[derive(Args, Debug)]
@@ -181,15 +182,17 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: VolumeArgs) -> Resu
             update(client, global, &volume.name, settings.into()).await
         }
         VolumeCommand::Rm { volume, snapshot: Some(snapshot), .. } => {
-            let removed =
-                global.print_or_parse(client.remove_snapshot(&volume.name, &snapshot).await?)?;
+            let removed = global.print_or_parse(
+                client.call(op::RemoveSnapshot::new(&volume.name, &snapshot)).await?,
+            )?;
             removed.map_or(Ok(()), |_| print(&format!("removed snapshot {snapshot}\n"))).map(|()| 0)
         }
         VolumeCommand::Rm { volume, force, yes, .. } => {
             removal::remove(client, global, &volume.name, force, yes).await
         }
         VolumeCommand::Snapshot(volume) => {
-            let taken = global.print_or_parse(client.take_snapshot(&volume.name).await?)?;
+            let taken =
+                global.print_or_parse(client.call(op::TakeSnapshot::new(&volume.name)).await?)?;
             taken.map_or(Ok(()), |snapshot| print(&format!("{}\n", snapshot.id))).map(|()| 0)
         }
         VolumeCommand::Export { volume, snapshot } => {
@@ -218,7 +221,7 @@ async fn create(client: &Client, global: &GlobalArgs, args: CreateArgs) -> Resul
     let labels = labels.iter().map(label).collect();
     let settings =
         VolumeSettings { name: Some(name.clone()), node, group, labels, from, ..settings.into() };
-    let created = client.create_volume(&settings).await?.parse()?;
+    let created = client.send(op::CreateVolume::new(), &settings).await?.parse()?;
     if settings.from.is_some() && created.replication.is_some() {
         wait_for_replication(client, &name).await?;
     }
@@ -236,7 +239,7 @@ async fn update(
             "nothing to change. Set --size, --copies, --interval, --failover or --failover-after"
         );
     }
-    client.update_volume(name, &settings).await?;
+    client.send(op::ChangeVolume::new(name), &settings).await?;
     let volume = wait_for_replication(client, name).await?;
     if let Some(reason) = volume.replication.and_then(|replication| replication.failover_blocked) {
         note!("note: automatic failover is not possible yet: {reason}");

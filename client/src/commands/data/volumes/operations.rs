@@ -9,6 +9,7 @@ use crate::table::age;
 use anyhow::{Result, bail};
 use bramble_core::model::{LABEL_PROJECT, VOLUME_LABEL_LOCAL_PATH};
 use bramble_protocol::native::{VolumeAction, VolumeView};
+use bramble_protocol::operations as op;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -21,7 +22,8 @@ pub(super) async fn finish(
     message: &str,
 ) -> Result<u8> {
     if global.json {
-        print_json(&client.volume(name, false).await?.json).map(|()| 0)
+        print_json(&client.call(op::GetVolume::new(name).usage(Some(false))).await?.json)
+            .map(|()| 0)
     } else {
         print(message).map(|()| 0)
     }
@@ -45,11 +47,13 @@ pub(crate) async fn follow(client: &Client, mut volume: VolumeView) -> Result<Vo
             () = tokio::time::sleep(POLL_INTERVAL) => {}
             _ = &mut interrupted => {
                 bar.finish_and_clear();
-                client.cancel_volume_operation(&volume.id).await?;
+                client.call(op::CancelVolumeOperation::new(&volume.id)).await?;
                 bail!("the {} was cancelled, and the volume is unchanged", operation.kind);
             }
         }
-        volume = with_retries(|| client.volume(&volume.id, false)).await?.parse()?;
+        volume = with_retries(|| client.call(op::GetVolume::new(&volume.id).usage(Some(false))))
+            .await?
+            .parse()?;
     }
     bar.finish_and_clear();
     match volume.last_failure.as_ref().filter(|failure| failure.operation == id) {
@@ -63,7 +67,7 @@ pub(crate) async fn follow(client: &Client, mut volume: VolumeView) -> Result<Vo
 /// # Errors
 /// The conversion failed.
 pub(crate) async fn wait_for_replication(client: &Client, name: &str) -> Result<VolumeView> {
-    let volume = client.volume(name, false).await?.parse()?;
+    let volume = client.call(op::GetVolume::new(name).usage(Some(false))).await?.parse()?;
     match (&volume.operation, &volume.last_failure) {
         (Some(operation), _) if operation.kind == "conversion" => {
             note!("converting {name} for replication; its apps stop while the data is copied");
@@ -81,7 +85,7 @@ pub(super) async fn move_to(
 ) -> Result<u8> {
     let action = VolumeAction { node, ..VolumeAction::default() };
     let volume =
-        follow(client, client.act_on_volume(name, "move", &action).await?.parse()?).await?;
+        follow(client, client.send(op::MoveVolume::new(name), &action).await?.parse()?).await?;
     finish(client, global, name, &format!("moved {name} to {}\n", volume.host)).await
 }
 
@@ -91,13 +95,13 @@ pub(super) async fn fail_over(
     name: &str,
     action: &VolumeAction,
 ) -> Result<u8> {
-    let before = client.volume(name, false).await?.parse()?;
+    let before = client.call(op::GetVolume::new(name).usage(Some(false))).await?.parse()?;
     for replica in &before.replicas {
         if let Some(seconds) = replica.age_seconds {
             note!("the copy on {} is {} old ({})", replica.host, age(seconds), replica.state);
         }
     }
-    let after = client.act_on_volume(name, "failover", action).await?.parse()?;
+    let after = client.send(op::FailOverVolume::new(name), action).await?.parse()?;
     let previous = &before.host;
     if after.replicas.iter().any(|replica| replica.host == *previous && !replica.reachable) {
         note!("warning: {previous} may still be writing until it reconnects or is switched off");
@@ -106,7 +110,7 @@ pub(super) async fn fail_over(
         "note: the writes since that copy stay on {previous}, as a diverged snapshot. See `bramble \
          volume snapshots {name}`"
     );
-    let volumes = client.volume_records().await?.parse()?;
+    let volumes = client.call(op::ListVolumes::new().usage(Some(false))).await?.parse()?;
     let shares_user =
         |other: &VolumeView| other.users.iter().any(|user| after.users.contains(user));
     for other in
@@ -130,7 +134,8 @@ pub(super) async fn roll_back(
 ) -> Result<u8> {
     let message = format!("rolled {name} back to snapshot {snapshot}\n");
     let action = VolumeAction { snapshot: Some(snapshot), ..VolumeAction::default() };
-    replace_data(client, client.act_on_volume(name, "rollback", &action).await?.parse()?).await?;
+    replace_data(client, client.send(op::RollBackVolume::new(name), &action).await?.parse()?)
+        .await?;
     finish(client, global, name, &message).await
 }
 
@@ -173,7 +178,7 @@ pub(crate) async fn remove_unused(
     client: &Client,
     is_selected: impl Fn(&VolumeView) -> bool,
 ) -> Result<()> {
-    let volumes = client.volume_records().await?.parse()?;
+    let volumes = client.call(op::ListVolumes::new().usage(Some(false))).await?.parse()?;
     for volume in volumes.iter().filter(|volume| is_selected(volume)) {
         match volume.users.first().filter(|_| volume.named) {
             None if copies_local_path(volume) => {
@@ -186,7 +191,7 @@ pub(crate) async fn remove_unused(
                 note!("note: keeping the volume {}, which {user} uses", volume.display_name())
             }
             None => {
-                let removed = client.remove_volume(&volume.id, false).await?.parse()?;
+                let removed = client.call(op::RemoveVolume::new(&volume.id)).await?.parse()?;
                 note!("deleting the volume {} ({})", name_in_backups(volume), used(&removed));
             }
         }

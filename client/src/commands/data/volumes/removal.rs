@@ -9,6 +9,7 @@ use crate::output::{note, print};
 use crate::table::age;
 use anyhow::{Context, Result, bail};
 use bramble_protocol::native::{VolumeAction, VolumeView};
+use bramble_protocol::operations as op;
 use std::io::{IsTerminal, stdin};
 
 /// Describes the newest complete copy on a connected node other than the owner.
@@ -37,7 +38,11 @@ pub(super) async fn remove(
     yes: bool,
 ) -> Result<u8> {
     let found = if force {
-        client.volume(name, true).await.ok().and_then(|found| found.parse().ok())
+        client
+            .call(op::GetVolume::new(name).usage(Some(true)))
+            .await
+            .ok()
+            .and_then(|found| found.parse().ok())
     } else {
         None
     };
@@ -51,7 +56,9 @@ pub(super) async fn remove(
             bail!("nothing was removed");
         }
     }
-    let Some(volume) = global.print_or_parse(client.remove_volume(name, force).await?)? else {
+    let Some(volume) =
+        global.print_or_parse(client.call(op::RemoveVolume::new(name).force(force)).await?)?
+    else {
         return Ok(0);
     };
     let place = if volume.host.is_empty() {
@@ -72,7 +79,7 @@ impl NodeVolumes {
     /// Prints what happens to each volume of a node, which is given by name or ID prefix. With `force`,
     /// no volume moves.
     pub async fn report(client: &Client, node: &str, force: bool) -> Result<Self> {
-        let mut volumes = client.volumes().await?.parse()?;
+        let mut volumes = client.call(op::ListVolumes::new()).await?.parse()?;
         let by_name = volumes.iter().any(|volume| volume.host == node);
         volumes.retain(|volume| {
             let is_on_node =
@@ -105,14 +112,20 @@ impl NodeVolumes {
     pub async fn move_away(self, client: &Client) -> Result<()> {
         for volume in self.movable {
             // It may have moved with another volume.
-            if client.volume(&volume.id, false).await?.parse()?.agent_id != volume.agent_id {
+            if client
+                .call(op::GetVolume::new(&volume.id).usage(Some(false)))
+                .await?
+                .parse()?
+                .agent_id
+                != volume.agent_id
+            {
                 continue;
             }
             let moving = async {
                 follow(
                     client,
                     client
-                        .act_on_volume(&volume.id, "move", &VolumeAction::default())
+                        .send(op::MoveVolume::new(&volume.id), &VolumeAction::default())
                         .await?
                         .parse()?,
                 )

@@ -14,6 +14,7 @@ use bramble_master::leader::{Directory, Leader};
 use bramble_master::streams::AgentStream;
 use bramble_protocol::backup::{BackupContents, BackupFrame, BackupItem};
 use bramble_protocol::message::StreamRequest;
+use bramble_protocol::operations as op;
 use bramble_protocol::volume::VolumeRequest;
 use futures_util::TryStreamExt;
 use http::StatusCode;
@@ -51,7 +52,6 @@ impl Destination for ClientDestination<'_> {
     }
 }
 
-/// `POST backups/data`.
 pub(crate) async fn send_data(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let (leader, options): (_, BackupOptions) = (leader(call)?, parse(call, body).await?);
     let plan = leader.store.read(|state| {
@@ -68,9 +68,11 @@ pub(crate) async fn send_data(call: &RequestContext, body: Body) -> Result<Reply
     })
 }
 
-/// `PUT restore/directory?agent=&path=`.
-pub(crate) async fn import_directory(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
-    let [agent, path] = ["agent", "path"].map(|key| call.query.get(key).unwrap_or_default());
+pub(crate) async fn import_directory(
+    call: &RequestContext,
+    body: Body,
+    op::RestoreDirectory { agent, path }: &op::RestoreDirectory,
+) -> Result<Reply, ApiError> {
     check_host_path(path)?;
     let agent_id =
         call.api().store.read(|state| agents::find(state, agent).map(|agent| agent.id.clone()))?;

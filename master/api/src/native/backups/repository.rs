@@ -14,15 +14,22 @@ use bramble_master::leader::{Directory, DirectorySource, Leader};
 use bramble_master::propose::ProposeError;
 use bramble_protocol::backup::{BackupContents, BackupFrame, RepositoryRequest};
 use bramble_protocol::native::BackupSchedulePatch;
+use bramble_protocol::operations as op;
 use serde::Serialize;
 
 /// `POST backups/repository?image=&memoryMib=`. The parameters apply to this request only.
-pub(crate) async fn use_repository(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn use_repository(
+    call: &RequestContext,
+    body: Body,
+    op: op::UseBackupRepository,
+) -> Result<Reply, ApiError> {
     let (leader, request) = (leader(call)?, parse(call, body).await?);
-    let memory_mib = call.query.get("memoryMib").map(str::parse).transpose();
+    if op.memory_mib.is_none() && call.query.get("memoryMib").is_some() {
+        return Err(invalid("memoryMib", "must be a whole number"));
+    }
     let overrides = BackupSchedulePatch {
-        image: call.query.get("image").map(str::to_string),
-        memory_mib: memory_mib.map_err(|_| invalid("memoryMib", "must be a whole number"))?,
+        image: op.image,
+        memory_mib: op.memory_mib,
         ..BackupSchedulePatch::default()
     };
     let repository = leader.store.read(|state| {

@@ -31,14 +31,19 @@ const BATCH_BYTES: usize = 1024 * 1024;
 const DEFAULT_QUIC_PORT: u16 = 7443;
 
 /// `POST restore?dryRun=&node=OLD=NEW`. The body is the unencrypted state file of a full backup.
-pub(crate) async fn restore(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn restore(
+    call: &RequestContext,
+    body: Body,
+    dry_run: bool,
+    nodes: &[String],
+) -> Result<Reply, ApiError> {
     let leader = leader(call)?;
     let limit = usize::try_from(BACKUP_BYTES_MAX).unwrap_or(usize::MAX);
     let file = body::read_within(&call.headers, body, limit).await?;
     let decoded = tokio::task::spawn_blocking(move || SavedCluster::decode(&file)).await;
     let saved = decoded.map_err(FullBackupError::from).flatten();
     let saved = saved.map_err(|error| ApiError::Argument(error.to_string()))?;
-    let request = request(call, &saved)?;
+    let request = request(&saved, nodes)?;
     wait_for_first_agent(call).await;
     let current = leader.store.read(State::clone);
     if current.cluster.as_ref().is_some_and(|cluster| cluster.id == saved.cluster_id) {
@@ -61,14 +66,14 @@ pub(crate) async fn restore(call: &RequestContext, body: Body) -> Result<Reply, 
         has_schedule: saved.state.backups.is_some(),
         warnings: plan.warnings.clone(),
     };
-    if !call.query.flag("dryRun", false) && !view.has_apps {
+    if !dry_run && !view.has_apps {
         commit(call, &leader, request.backup, plan, saved.secrets).await?;
     }
     Ok(reply::json(StatusCode::OK, &view))
 }
 
-fn request(call: &RequestContext, saved: &SavedCluster) -> Result<RestoreRequest, ApiError> {
-    let nodes = call.query.all("node").map(|pair| {
+fn request(saved: &SavedCluster, nodes: &[String]) -> Result<RestoreRequest, ApiError> {
+    let nodes = nodes.iter().map(|pair| {
         let (old, new) = pair
             .split_once('=')
             .ok_or_else(|| ApiError::Argument(format!("node '{pair}' must be OLD=NEW")))?;

@@ -61,13 +61,11 @@ fn schedule_view(call: &RequestContext) -> Option<BackupScheduleView> {
     })
 }
 
-/// `GET backups/schedule`.
 pub(crate) fn get_schedule(call: &RequestContext) -> Result<Reply, ApiError> {
     let view = schedule_view(call).ok_or(ProposeError::Rejected(Rejection::NoBackupSchedule))?;
     Ok(reply::json(StatusCode::OK, &view))
 }
 
-/// `POST backups/schedule/run`.
 pub(crate) async fn request_backup(call: &RequestContext) -> Result<Reply, ApiError> {
     leader(call)?;
     change::commit(call, Command::ChangeBackups(BackupChange::Request)).await?;
@@ -94,15 +92,18 @@ pub(crate) async fn remove_schedule(call: &RequestContext) -> Result<Reply, ApiE
 }
 
 /// `PATCH backups/schedule?run=&forRestore=`. A restore never changes a schedule that can take backups.
-pub(crate) async fn change_schedule(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn change_schedule(
+    call: &RequestContext,
+    body: Body,
+    for_restore: bool,
+    run: bool,
+) -> Result<Reply, ApiError> {
     let (store, mut patch): (_, BackupSchedulePatch) =
         (leader(call)?.store, parse(call, body).await?);
     let from_environment = patch.environment.remove(REPOSITORY);
     patch.repository = patch.repository.or(from_environment);
     let current = schedule_view(call);
-    if let Some(current) = current
-        .as_ref()
-        .filter(|current| current.has_passphrase && call.query.flag("forRestore", false))
+    if let Some(current) = current.as_ref().filter(|current| current.has_passphrase && for_restore)
     {
         if patch.repository.is_some_and(|text| without_password(text.trim()) != current.repository)
         {
@@ -123,7 +124,7 @@ pub(crate) async fn change_schedule(call: &RequestContext, body: Body) -> Result
     })?;
     store_secrets(call, secrets).await?;
     change::commit(call, Command::ChangeBackups(BackupChange::Schedule { settings, date })).await?;
-    if call.query.flag("run", false) { request_backup(call).await } else { get_schedule(call) }
+    if run { request_backup(call).await } else { get_schedule(call) }
 }
 
 async fn store_secrets(call: &RequestContext, secrets: SecretChanges) -> Result<(), ApiError> {

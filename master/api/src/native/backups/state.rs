@@ -19,7 +19,6 @@ pub(crate) async fn backup(call: &RequestContext) -> Result<Reply, ApiError> {
     Ok(reply::typed(StatusCode::OK, "application/octet-stream", create(call, None).await?))
 }
 
-/// `POST backups/state`.
 pub(crate) async fn sealed_backup(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let BackupPassphrase { passphrase } = parse(call, body).await?;
     Ok(reply::typed(

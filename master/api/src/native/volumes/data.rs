@@ -213,9 +213,12 @@ impl<'a> Target<'a> {
     }
 }
 
-/// `GET volumes/{volume}/archive?snapshot=`.
-pub(crate) async fn export(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    let snapshot = call.query.get("snapshot").map(snapshot_id).transpose()?;
+pub(crate) async fn export(
+    call: &RequestContext,
+    name: &str,
+    snapshot: Option<&str>,
+) -> Result<Reply, ApiError> {
+    let snapshot = snapshot.map(snapshot_id).transpose()?;
     let (target, newest) = match Target::find(call, name) {
         // A user who is limited to groups does not see the records of other groups.
         Err(ApiError::VolumeUnknown(_)) if call.api_override.is_none() => {
@@ -228,20 +231,19 @@ pub(crate) async fn export(call: &RequestContext, name: &str) -> Result<Reply, A
     Ok(reply::typed(StatusCode::OK, "application/x-tar", Body::from_stream(archive)))
 }
 
-/// `PUT volumes/{volume}/archive?node=`.
 pub(crate) async fn import(
     call: &RequestContext,
     name: &str,
     body: Body,
+    node: Option<&str>,
 ) -> Result<Reply, ApiError> {
-    prepare_import(call, name, call.query.get("node")).await?;
+    prepare_import(call, name, node).await?;
     let target = Target::find(call, name)?;
     let snapshot =
         target.upload(body.into_data_stream().map_err(|_| ApiError::BodyTruncated)).await?;
     target.begin_rollback(snapshot).await
 }
 
-/// `POST volumes/{volume}/files`.
 pub(crate) async fn inspect_files(
     call: &RequestContext,
     name: &str,
@@ -261,6 +263,7 @@ pub(crate) async fn update_files(
     call: &RequestContext,
     name: &str,
     body: Body,
+    pauses_apps: bool,
 ) -> Result<Reply, ApiError> {
     let (target, leader) = (Target::find(call, name)?, call.api().leader()?);
     target.volume.check_idle().map_err(rejected)?;
@@ -270,7 +273,7 @@ pub(crate) async fn update_files(
         send_archive(&mut stream, body.into_data_stream().map_err(|_| ApiError::BodyTruncated))
             .await?;
     let mut pause = None;
-    if is_sent && call.query.flag("pause", true) {
+    if is_sent && pauses_apps {
         pause = Some(leader.pause(&target.id).await?);
     }
     let _stopped = end_data(&mut stream.send).await;
@@ -297,7 +300,6 @@ pub(crate) async fn roll_back(
     target.begin_rollback(snapshot).await
 }
 
-/// `POST volumes/{volume}/snapshots`.
 pub(crate) async fn take_snapshot(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let target = Target::find(call, name)?;
     let mut stream = target.open(target.owner()?, VolumeRequest::TakeSnapshot).await?;
@@ -311,7 +313,6 @@ pub(crate) async fn take_snapshot(call: &RequestContext, name: &str) -> Result<R
     Ok(reply::json(StatusCode::CREATED, &snapshot))
 }
 
-/// `DELETE volumes/{volume}/snapshots/{snapshot}`.
 pub(crate) async fn remove_snapshot(
     call: &RequestContext,
     name: &str,

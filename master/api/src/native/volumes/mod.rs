@@ -40,18 +40,15 @@ pub(super) async fn wait_for_first_agent(call: &RequestContext) {
 
 /// `GET volumes`: the volumes in the cluster state, merged with those that connected agents find on
 /// disk.
-pub(crate) async fn list(call: &RequestContext) -> Result<Reply, ApiError> {
-    let views = if call.query.flag("usage", true) {
-        views(call).await
-    } else {
-        views::recorded(call, None).into_values().collect()
-    };
+pub(crate) async fn list(call: &RequestContext, usage: bool) -> Result<Reply, ApiError> {
+    let views =
+        if usage { views(call).await } else { views::recorded(call, None).into_values().collect() };
     Ok(reply::json(StatusCode::OK, &views))
 }
 
 /// `GET volumes/{volume}?usage=`. Measuring the usage walks all files of the volume.
-pub(crate) async fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    if call.query.flag("usage", true) {
+pub(crate) async fn get(call: &RequestContext, name: &str, usage: bool) -> Result<Reply, ApiError> {
+    if usage {
         Ok(reply::json(StatusCode::OK, &measured(call, name).await?))
     } else {
         respond(call, StatusCode::OK, &find(call, name)?.0)

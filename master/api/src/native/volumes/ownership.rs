@@ -28,7 +28,6 @@ pub(super) fn destination(
     }
 }
 
-/// `POST volumes/{volume}/move`.
 pub(crate) async fn move_to(
     call: &RequestContext,
     name: &str,
@@ -41,7 +40,6 @@ pub(crate) async fn move_to(
     respond(call, StatusCode::ACCEPTED, &id)
 }
 
-/// `DELETE volumes/{volume}/operation`.
 pub(crate) async fn cancel(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let (id, volume) = find_to_change(call, name)?;
     let operation = volume.operation.filter(VolumeOperation::can_be_cancelled);
@@ -53,7 +51,6 @@ pub(crate) async fn cancel(call: &RequestContext, name: &str) -> Result<Reply, A
     respond(call, StatusCode::OK, &id)
 }
 
-/// `POST volumes/{volume}/failover`.
 pub(crate) async fn fail_over(
     call: &RequestContext,
     name: &str,
@@ -75,7 +72,11 @@ pub(crate) async fn fail_over(
 ///
 /// # Errors
 /// Without `force`, the node can still move a volume that would otherwise lose its latest writes.
-pub(crate) async fn take_from(call: &RequestContext, node: &str) -> Result<(), ApiError> {
+pub(crate) async fn take_from(
+    call: &RequestContext,
+    node: &str,
+    force: bool,
+) -> Result<(), ApiError> {
     let (store, book) = (&call.api().store, &call.api().leader_state.volumes);
     let Ok(owner) = store.read(|state| agents::find(state, node).map(|agent| agent.id.clone()))
     else {
@@ -84,7 +85,7 @@ pub(crate) async fn take_from(call: &RequestContext, node: &str) -> Result<(), A
     let movable = store.read(|state| {
         book.read(|reports| movable_before_removal(state, reports, &owner).join(", "))
     });
-    if !movable.is_empty() && !call.query.flag("force", false) {
+    if !movable.is_empty() && !force {
         return Err(ApiError::Volume(format!(
             "{node} has writes that the other copies of {movable} may lack. Move them first with `bramble drain \
              {node} --wait`, or give those writes up with `bramble rm-node {node} --force`"

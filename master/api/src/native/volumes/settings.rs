@@ -73,7 +73,6 @@ fn check_btrfs(state: &State) -> Result<(), ApiError> {
     Err(ApiError::Volume(format!("no node can hold a replicated volume ({})", reasons.join("; "))))
 }
 
-/// `POST volumes`.
 pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let settings: VolumeSettings = parse(call, body).await?;
     let name = settings.name.clone().unwrap_or_default();
@@ -133,7 +132,6 @@ pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, A
     respond(call, StatusCode::CREATED, &find(call, &name)?.0)
 }
 
-/// `PATCH volumes/{volume}`.
 pub(crate) async fn update(
     call: &RequestContext,
     name: &str,
@@ -163,7 +161,11 @@ pub(crate) async fn update(
 }
 
 /// `DELETE volumes/{volume}?force=`: removes an unused volume, and responds with it.
-pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn remove(
+    call: &RequestContext,
+    name: &str,
+    force: bool,
+) -> Result<Reply, ApiError> {
     let volume = measured(call, name).await?;
     let (agent_id, id) = (AgentId::new(volume.agent_id.clone()), VolumeId::new(&volume.id));
     // Only data that is out of reach may be taken away from running apps.
@@ -175,7 +177,7 @@ pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, A
         record.node.as_ref().is_some_and(|owner| !state.is_reachable(owner))
             || (record.provisioned && call.api().leader_state.volumes.read(is_missing))
     };
-    let force = call.query.flag("force", false) && call.api().store.read(is_lost);
+    let force = force && call.api().store.read(is_lost);
     if volume.named || (force && volume.name.is_some()) {
         commit(call, VolumeChange::Remove { id, force }).await?;
     } else if volume.state == VolumeState::Used {

@@ -148,28 +148,25 @@ async fn v2_plugins_config_and_pages() {
     .await;
 }
 
-/// Every path and method in the help text exists, according to the router.
 #[tokio::test]
-async fn help_lists_only_existing_endpoints() {
+async fn ignored_parameters_get_a_warning_only_on_native_routes() {
     let node = Node::start().await;
-    let help = node.get("/help").await.text;
-    let mut listed = 0;
-    for (methods, path) in help.lines().filter_map(|line| line.split_once('/')) {
-        let path = format!("/{}", path.replace(['{', '}'], ""));
-        for method in methods.split_whitespace() {
-            let stream = [("Accept", "text/event-stream, application/json")];
-            let response = node.tcp().await.open(method, &path, &stream, "").await;
-            let status = response.status().as_u16();
-            assert_ne!(status, 405, "{method} {path}");
-            if status == 404 {
-                let body = http_body_util::BodyExt::collect(response.into_body()).await.unwrap();
-                let text = String::from_utf8(body.to_bytes().to_vec()).unwrap();
-                assert!(!text.contains("URI not found"), "{method} {path}");
-            }
-            listed += 1;
-        }
+    for (path, expected) in [
+        ("/v1/bramble/networks?members=True", None),
+        (
+            "/v1/bramble/networks?member%0A=true",
+            Some(r#"299 - "unknown query parameter member\n is ignored""#),
+        ),
+        (
+            "/v1/bramble/networks?members=1",
+            Some(r#"299 - "query parameter members must be true or false""#),
+        ),
+        ("/v2/apps?member=true", None),
+    ] {
+        let response = node.get(path).await;
+        let warning = response.headers.get("warning").map(|value| value.to_str().unwrap());
+        assert_eq!((response.status, warning), (200, expected), "{path}");
     }
-    assert!(listed > 60, "{listed}");
 }
 
 /// A multipart body with the bytes `abc`.

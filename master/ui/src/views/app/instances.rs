@@ -7,6 +7,7 @@ use crate::context::Context;
 use crate::{format, links, reasons};
 use bramble_core::condition::{self, Phase};
 use bramble_core::model::{AppRecord, Instance, Role, Task, TaskId};
+use bramble_protocol::operations as op;
 use maud::{Markup, html};
 
 pub fn listed<'a>(
@@ -105,7 +106,14 @@ fn addresses(context: &Context<'_>, instance: &Instance, task: &Task) -> Markup 
 
 fn actions(context: &Context<'_>, record: &AppRecord, instance: &Instance) -> Markup {
     let (t, app) = (context.t, &record.app);
-    let (id, path) = (app.id.as_str(), super::api_path(app));
+    let id = app.id.as_str();
+    let kill = |task: &TaskId| {
+        super::by_kind(
+            app,
+            op::KillTask::new(id, task.as_str()),
+            op::KillPodInstance::new(id, instance.id.as_str()),
+        )
+    };
     let task = instance.task.as_ref().filter(|_| context.request.may(Role::Operate, id));
     let terminal = |task: &TaskId| format!("/ui/terminal/{}", links::encode(task.as_str()));
     html! {
@@ -117,8 +125,7 @@ fn actions(context: &Context<'_>, record: &AppRecord, instance: &Instance) -> Ma
                 }
             }
             @if !app.is_pod() { a href=(terminal(&task.id)) { (t.open_terminal()) } }
-            @let path = if app.is_pod() { format!("{path}::instances/{}", links::encode(instance.id.as_str())) } else { format!("{path}/tasks/{}", links::encode(task.id.as_str())) };
-            (Action::delete(t.stop_instance(), path, &format::instance(&instance.id), t.confirm_kill())
+            (Action::delete(t.stop_instance(), kill(&task.id), &format::instance(&instance.id), t.confirm_kill())
                 .item())
         }
     }

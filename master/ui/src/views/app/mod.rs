@@ -16,6 +16,7 @@ use bramble_core::alerts::{Alert, AlertKind, AlertSubject};
 use bramble_core::condition::Health;
 use bramble_core::model::{App, AppId, AppRecord, InstanceId, Protocol, Role};
 use bramble_core::services::{self, PortExposure};
+use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::json;
 
@@ -83,8 +84,12 @@ fn logs(context: &Context<'_>, record: &AppRecord) -> Markup {
     log_viewer(context.request, context.t.logs(), id, &choices, selected)
 }
 
-fn api_path(app: &App) -> String {
-    format!("/v2/{}{}", if app.is_pod() { "pods" } else { "apps" }, links::encode(app.id.as_str()))
+fn by_kind(app: &App, for_app: impl Into<op::Route>, for_pod: impl Into<op::Route>) -> op::Route {
+    if app.is_pod() { for_pod.into() } else { for_app.into() }
+}
+
+fn update(app: &App) -> op::Route {
+    by_kind(app, op::PutApp::new(app.id.as_str()), op::PutPod::new(app.id.as_str()))
 }
 
 fn header(context: &Context<'_>, health: &Health<'_>) -> Markup {
@@ -101,7 +106,7 @@ fn header(context: &Context<'_>, health: &Health<'_>) -> Markup {
     let may_operate = context.request.may(Role::Operate, id);
     let scale = Form {
         submit: t.scale(),
-        ..Form::new(t.scale_app(), "PUT", api_path(app), json!({"instances": "{+instances}"}))
+        ..Form::new(t.scale_app(), update(app), json!({"instances": "{+instances}"}))
     };
     let actions = html! {
         @if may_operate {
@@ -116,7 +121,7 @@ fn header(context: &Context<'_>, health: &Health<'_>) -> Markup {
             a.button.primary href=(links::edit_url(id)) { (t.edit()) }
         }
         (menu(t.more_actions(), html! {
-            a href={ "/ui/api" (api_path(app)) }
+            a href=(links::api(by_kind(app, op::GetApp::new(app.id.as_str()), op::GetPod::new(app.id.as_str()))))
             download={ (app.id.safe()) ".json" } { (t.download_json()) }
             @if may_operate { (lifecycle_items(t, health.record)) }
         }))
@@ -126,7 +131,7 @@ fn header(context: &Context<'_>, health: &Health<'_>) -> Markup {
 }
 
 fn restart(t: Language, app: &App) -> Action<'static> {
-    Action::new(t.restart(), "POST", format!("{}/restart", api_path(app)))
+    Action::new(t.restart(), op::RestartApp::new(app.id.as_str()))
         .confirm(app.id.as_str(), t.confirm_restart())
 }
 
@@ -134,12 +139,12 @@ fn restart(t: Language, app: &App) -> Action<'static> {
 fn resume(t: Language, record: &AppRecord) -> Action<'static> {
     let counts = record.versions.iter().rev().map(|version| version.instances);
     let instances = counts.into_iter().find(|count| *count > 0).unwrap_or(1);
-    Action::new(t.resume(), "PUT", api_path(&record.app)).body(&json!({"instances": instances}))
+    Action::new(t.resume(), update(&record.app)).body(&json!({"instances": instances}))
 }
 
 /// The menu entries that restart, suspend and delete an app.
 pub(super) fn lifecycle_items(t: Language, record: &AppRecord) -> Markup {
-    let (app, path) = (&record.app, api_path(&record.app));
+    let app = &record.app;
     let id = app.id.as_str();
     let data = match (app.is_resident(), app.named_mounts().next()) {
         (true, _) => t.persistent_volumes_retained(),
@@ -150,11 +155,11 @@ pub(super) fn lifecycle_items(t: Language, record: &AppRecord) -> Markup {
         @if !app.is_pod() {
             @if app.instances == 0 { (resume(t, record).item()) } @else { (restart(t, app).item()) }
             @if app.instances > 0 || record.scaled_to_zero {
-                (Action::new(t.suspend(), "PUT", path.clone()).body(&json!({"instances": 0}))
+                (Action::new(t.suspend(), update(app)).body(&json!({"instances": 0}))
                     .confirm(id, t.confirm_suspend()).item())
             }
         }
-        (Action::delete(t.delete(), path, id, &format!("{} {data}", t.confirm_delete_app()))
+        (Action::delete(t.delete(), by_kind(app, op::RemoveApp::new(id), op::RemovePod::new(id)), id, &format!("{} {data}", t.confirm_delete_app()))
             .then("/ui/apps").item())
     }
 }

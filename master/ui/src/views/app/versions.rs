@@ -32,7 +32,7 @@ pub fn render(context: &Context<'_>, record: &AppRecord) -> Markup {
             @if may_roll_back && app.version != current.version {
                 @let consequence = format!("{}\n{}", t.confirm_version(),
                     differences(current, app).join("\n"));
-                (Action::new(t.roll_back(), "PUT", super::api_path(current))
+                (Action::new(t.roll_back(), super::update(current))
                     .body(&json!({"version": version}))
                     .confirm(current.id.as_str(), &consequence).button())
             }

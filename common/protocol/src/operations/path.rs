@@ -1,4 +1,4 @@
-//! Matches request paths against patterns and extracts the ids.
+//! Builds request paths from patterns, and matches them against patterns.
 //!
 //! App, group and pod ids may contain slashes, and the leading slash is optional. Double and
 //! trailing slashes are ignored. Suffixes such as `tasks` and `versions` select a subresource of
@@ -8,49 +8,76 @@
 //! In a pattern, `{name}` matches one segment, `{name+}` one or more, and `{name*}` zero or more.
 //! Pod suffixes follow `::`, which starts a new segment.
 
-use bramble_core::model::{AppId, GroupId};
-use percent_encoding::percent_decode_str;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 /// Separates a pod id from its suffix.
 const POD_SUFFIX_SEPARATOR: &str = "::";
 
-/// The variable parts of a path, in order.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct PathParams(Vec<String>);
+/// The ID of a persistent volume contains its path, and is followed by subresources, so its slashes are encoded.
+const VOLUMES: &str = "/v1/bramble/volumes/";
+/// All characters except slashes and the unreserved characters of RFC 3986.
+const ENCODED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
+
+/// The variable parts of a path. Multiple segments are joined with slashes.
+#[derive(Clone, Debug)]
+pub struct PathParams {
+    pattern: &'static str,
+    values: Vec<String>,
+}
 
 impl PathParams {
-    /// Returns a parameter as text. Multiple segments are joined with slashes.
-    pub(crate) fn text(&self, number: usize) -> &str {
-        self.0.get(number).map(String::as_str).unwrap_or_default()
+    /// Returns the part that identifies the resource.
+    pub fn first(&self) -> &str {
+        self.values.first().map_or("", String::as_str)
     }
 
-    /// Returns the first parameter as an app or pod id.
-    pub(crate) fn app(&self) -> AppId {
-        AppId::new(format!("/{}", self.text(0)))
-    }
-
-    /// Returns the first parameter as a group id.
-    pub(crate) fn group(&self) -> GroupId {
-        GroupId::new(format!("/{}", self.text(0)))
-    }
-
-    /// Returns the first parameter as a group id with a trailing slash, which is the prefix of its
-    /// members' ids.
-    pub(crate) fn group_prefix(&self) -> String {
-        match self.text(0) {
-            "" => "/".into(),
-            group => format!("/{group}/"),
-        }
+    pub(super) fn named(&self, name: &str) -> &str {
+        let mut all = variables(self.pattern).zip(&self.values);
+        all.find(|(variable, _)| *variable == name).map_or("", |(_, value)| value)
     }
 }
 
+/// Returns the names in a pattern.
+pub fn variables(pattern: &str) -> impl Iterator<Item = &str> {
+    pattern.split(['{', '}']).skip(1).step_by(2).map(|name| name.trim_end_matches(['+', '*']))
+}
+
+/// Returns a pattern as documentation shows it.
+pub fn template(pattern: &str) -> String {
+    pattern.replace("+}", "}").replace("*}", "}")
+}
+
+/// Percent-encodes the characters that are not allowed in a path or query. Slashes are preserved.
+pub fn encode(text: &str) -> String {
+    utf8_percent_encode(text, ENCODED).to_string()
+}
+
+/// Replaces the variables of a pattern.
+pub(super) fn fill(pattern: &str, values: &[&str]) -> String {
+    let mut literals = pattern.split(['{', '}']).step_by(2);
+    let mut path = literals.next().unwrap_or_default().to_string();
+    for (value, literal) in values.iter().zip(literals) {
+        let value = encode(value);
+        if pattern.starts_with(VOLUMES) {
+            path += &value.replace('/', "%2F");
+        } else {
+            path += value.trim_matches('/');
+        }
+        path += literal;
+    }
+    if path.len() > 1 && path.ends_with('/') {
+        path.pop();
+    }
+    path
+}
+
 /// Splits a path into segments.
-pub(crate) fn segments(path: &str) -> Vec<String> {
+pub fn segments(path: &str) -> Vec<String> {
     let split = |path: &str| -> Vec<String> {
         path.split('/').filter(|segment| !segment.is_empty()).map(str::to_string).collect()
     };
-    // The id of a persistent volume contains its path, and is followed by subresources.
-    if path.starts_with("/v1/bramble/volumes/") {
+    if path.starts_with(VOLUMES) {
         let decode = |segment: &String| percent_decode_str(segment).decode_utf8_lossy().into();
         return split(path).iter().map(decode).collect();
     }
@@ -75,12 +102,15 @@ fn is_pod_path<S: AsRef<str>>(path: &[S]) -> bool {
 }
 
 /// Matches a path against a pattern and returns its parameters, or `None` if it does not match.
-pub(crate) fn match_pattern(pattern: &str, path: &[String]) -> Option<PathParams> {
-    let pattern = pattern.replace(POD_SUFFIX_SEPARATOR, &format!("/{POD_SUFFIX_SEPARATOR}"));
-    let pattern: Vec<&str> = pattern.split('/').filter(|segment| !segment.is_empty()).collect();
+pub fn match_pattern(pattern: &'static str, path: &[String]) -> Option<PathParams> {
+    let separated = pattern.replace(POD_SUFFIX_SEPARATOR, &format!("/{POD_SUFFIX_SEPARATOR}"));
+    let expected: Vec<&str> = separated.split('/').filter(|segment| !segment.is_empty()).collect();
     let mut parts = Vec::new();
-    let matched = match_segments(&pattern, path, &mut parts, is_pod_path(&pattern));
-    matched.then(|| PathParams(parts.into_iter().map(|part| part.join("/")).collect()))
+    let matched = match_segments(&expected, path, &mut parts, is_pod_path(&expected));
+    matched.then(|| PathParams {
+        pattern,
+        values: parts.into_iter().map(|part| part.join("/")).collect(),
+    })
 }
 
 fn match_segments<'a>(
@@ -140,9 +170,12 @@ mod tests {
             ("/v2/artifacts/{path+}", "/v2/artifacts/::x", Some(vec!["::x"])),
             ("/v2/pods/{pod+}::versions", "/v2/pods/::versions", None),
         ] {
-            let parts =
-                parts.map(|parts| PathParams(parts.into_iter().map(str::to_string).collect()));
-            assert_eq!(match_pattern(pattern, &segments(path)), parts, "{pattern} {path}");
+            let parts = parts.map(|parts| parts.into_iter().map(str::to_string).collect());
+            assert_eq!(
+                match_pattern(pattern, &segments(path)).map(|found| found.values),
+                parts,
+                "{pattern} {path}"
+            );
         }
     }
 }

@@ -4,19 +4,18 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
 use std::marker::PhantomData;
 
-/// Returns OpenAPI's `content` object, or `None` if there is no body.
-pub(super) type Describe = fn(&mut SchemaGenerator) -> Option<Value>;
-
-pub(super) trait Content {
+pub trait Content {
+    /// Returns OpenAPI's `content` object, or `None` if there is no body.
     fn describe(generator: &mut SchemaGenerator) -> Option<Value>;
 }
 
-pub(super) struct Empty;
-pub(super) struct Text;
-pub(super) struct Binary;
-pub(super) struct Tar;
+#[derive(serde::Deserialize)]
+pub struct Empty;
+pub struct Text;
+pub struct Binary;
+pub struct Tar;
 /// One JSON value per line.
-pub(super) struct Lines<T>(PhantomData<T>);
+pub struct Lines<T>(PhantomData<T>);
 
 impl<T: JsonSchema> Content for T {
     fn describe(generator: &mut SchemaGenerator) -> Option<Value> {

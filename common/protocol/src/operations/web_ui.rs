@@ -1,0 +1,36 @@
+//! The web UI's pages. The leader serves the assets, so that they match its pages during a rolling upgrade.
+
+use super::declare::operations;
+
+operations! {
+    "/ui/assets/{version}/{name+}" (version, name) Leader, Public { GET UiAsset: View Any; }
+    "/ui/style.css" () Leader, Public { GET UiStyle: View Any; }
+    "/ui/script.js" () Leader, Public { GET UiScript: View Any; }
+    "/ui/create.js" () Leader, Public { GET UiEditorScript: View Any; }
+    "/ui/terminal.js" () Leader, Public { GET UiTerminalScript: View Any; }
+    "/ui/terminal.css" () Leader, Public { GET UiTerminalStyle: View Any; }
+    "/ui/icon.svg" () Leader, Public { GET UiIcon: View Any; }
+    "/ui/login" () Leader, Public {
+        GET UiLoginForm: View Any;
+        POST UiLogIn: Own Any;
+    }
+    "/ui/first-user" () Leader, Public { POST UiFirstUser: Own Any; }
+    "/ui/logout" () Leader { POST UiLogOut: Own Any; }
+    "/ui/part/images" () Leader { GET UiImages: ViewAll Any; }
+    "/ui/part/volumes" () Leader { GET UiVolumes: View Any; }
+    "/ui/part/masters" () Leader { GET UiMasters: View Any; }
+    "/ui/part/join" () Leader { GET UiJoin: Trusted Any; }
+    "/ui/vendor-data" () Leader { GET UiVendorData: Trusted Any; }
+    "/ui/part/os/{agent+}" (agent) Leader { GET UiOs: ViewAll Any; }
+    "/ui/part/os-log/{agent+}" (agent) Leader { GET UiOsLog: Admin Any ?(saved: bool); }
+    "/ui/part/usage/apps/{app+}" (app) Leader { GET UiAppUsage: View Any; }
+    "/ui/part/usage/machines/{agent+}" (agent) Leader { GET UiNodeUsage: View Any; }
+    "/ui/backup" () Leader { POST UiBackup: VerifiedAdmin Any; }
+    "/ui/live/{path*}" (path) Leader { GET UiLive: Own Stream; }
+    "/ui/logs/{app+}" (app) Leader {
+        GET UiLogs: Own Stream ?(
+            instance: Option<String>, follow: bool, tail: Option<u32>, since: Option<String>, timestamps: bool
+        );
+    }
+    "/ui/{path*}" (path) Leader { GET UiPage: Own Any; }
+}
