@@ -1,29 +1,25 @@
 //! Node settings and their origins. Precedence: flags, `BRAMBLE_*` variables, the TOML file,
 //! defaults.
 
-mod acme;
 mod args;
 mod trial;
 
-pub use args::NodeArgs;
+pub use args::{NodeArgs, hide_runtime_flags};
 
 use anyhow::{Context, Result, anyhow, bail};
 use bramble_agent::DnsAccess;
 use bramble_agent::inventory::{ResourceOverrides, parse_attributes, parse_resources};
-use bramble_client::commands::RUN_DIR;
 use bramble_core::model::ServiceAccess;
 use bramble_core::text;
 use bramble_master::acme::AcmeServer;
+use bramble_master::settings::OwnSettings;
 use bramble_net::JoinToken;
 use bramble_protocol::executor::Isolation;
 use bramble_protocol::secret::Secret;
-use clap::Arg;
+use bramble_protocol::settings::{self as table, Declaration, Scope, Setting};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
-use std::num::NonZeroU16;
-use std::ops::RangeInclusive;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// The WireGuard port if none follows from the QUIC port.
 const WIREGUARD_PORT: u16 = 7444;
@@ -31,61 +27,9 @@ const SETUP_CODE_CHARS_MIN: usize = 8;
 const CONFIG_FILE: &str = "/etc/bramble/bramble.toml";
 
 /// Default for `--data-dir`.
-pub const DATA_DIR: &str = "/var/lib/bramble";
-const KEYS: [(&str, &str); 42] = [
-    ("data-dir", DATA_DIR),
-    ("run-dir", RUN_DIR),
-    ("isolation", "containers"),
-    ("http", "[::]:8080"),
-    ("chronos", ""),
-    ("mesos", ""),
-    ("quic", "0.0.0.0:7443"),
-    ("wireguard-port", ""),
-    ("name", ""),
-    ("token", ""),
-    ("founding", ""),
-    ("join", ""),
-    ("advertise-host", ""),
-    ("default-network-name", ""),
-    ("attributes", ""),
-    ("resources", ""),
-    ("open-api", "false"),
-    ("setup-code", ""),
-    ("allow-host-volumes", "false"),
-    ("allow-privileged", "false"),
-    ("host-kv", "false"),
-    ("kv-write-rate", "200"),
-    ("insecure-registries", ""),
-    ("docker-config", ""),
-    ("access-control-allow-origin", ""),
-    ("artifact-store", "false"),
-    ("dns", "network"),
-    ("service-ports", "network"),
-    ("acme", ""),
-    ("acme-mail", ""),
-    ("acme-authority", ""),
-    ("acme-hosts", ""),
-    ("acme-dns", ""),
-    ("acme-dns-servers", ""),
-    ("acme-dns-timeout", "10m"),
-    ("webhook", ""),
-    ("cgroup-parent", ""),
-    // Matches Mesos: five pings at 15 s intervals. A restarted agent reconnects within a second or
-    // two.
-    ("agent-timeout", "75s"),
-    ("rebalance", "true"),
-    // Long enough that a master remains a voter across a reboot.
-    ("voter-grace", "20s"),
-    ("update-grace", "10m"),
-    // Overridden in tests, and where the node cannot see the real `/sys`.
-    ("sysfs", "/sys"),
-];
-/// Settings that locate a node's files and cgroups.
-const LOCATION_KEYS: [&str; 4] = ["data-dir", "run-dir", "cgroup-parent", "isolation"];
+pub const DATA_DIR: &str = table::DATA_DIR.declaration.default;
 /// Origin of a setting that was not set explicitly.
 const DEFAULT_ORIGIN: &str = "default";
-/// Settings whose values are never shown.
-const REDACTED_KEYS: [&str; 3] = ["token", "webhook", "setup-code"];
 
 /// Unparsed setting values, each with its origin.
 pub struct Settings {
@@ -112,7 +56,6 @@ pub struct NodeConfig {
     pub bootstrap_file: Option<PathBuf>,
     pub join: Option<String>,
     pub advertise_host: Option<String>,
-    pub default_network_name: Option<String>,
     pub attributes: BTreeMap<String, String>,
     pub resources: ResourceOverrides,
     pub open_api: bool,
@@ -121,32 +64,17 @@ pub struct NodeConfig {
     pub allow_host_volumes: Option<bool>,
     pub allow_privileged: Option<bool>,
     pub host_kv: bool,
-    pub kv_write_rate: u32,
     pub insecure_registries: Vec<String>,
     pub docker_config: Option<PathBuf>,
     pub allow_origins: Vec<String>,
     pub artifact_store: bool,
     pub dns: DnsAccess,
     pub service_ports: ServiceAccess,
-    pub acme: Option<AcmeServer>,
-    pub webhook: Option<String>,
+    pub of_master: OwnSettings,
     pub cgroup_parent: String,
-    pub agent_timeout: Duration,
-    pub rebalance: bool,
-    pub voter_grace: Duration,
-    pub update_grace: Duration,
     pub sysfs: PathBuf,
     /// Every setting with its origin, as `--print-config --json` shows it.
     pub settings: serde_json::Value,
-}
-
-/// Hides runtime-only settings from the help of commands that do not run a node. The flags are
-/// still accepted, so the same flags work with every command.
-pub fn hide_runtime_flags(arg: Arg) -> Arg {
-    let key = arg.get_id().as_str().replace('_', "-");
-    let is_runtime_flag =
-        KEYS.iter().any(|(name, _)| *name == key) && !LOCATION_KEYS.contains(&key.as_str());
-    arg.hide(is_runtime_flag || key == "no-rebalance")
 }
 
 impl Settings {
@@ -173,16 +101,17 @@ impl Settings {
         path: &str,
     ) -> Result<Self> {
         if let Some(unknown) =
-            file.keys().find(|key| !KEYS.iter().any(|(known_key, _)| known_key == key))
+            file.keys().find(|key| table::of_nodes().all(|setting| setting.name != *key))
         {
             bail!("{path}: unknown key {unknown:?}; `bramble up --print-config` lists the keys");
         }
         let mut values = BTreeMap::new();
-        for (key, default) in KEYS {
-            let name = format!("BRAMBLE_{}", key.to_uppercase().replace('-', "_"));
+        for declared in table::of_nodes() {
+            let key = declared.name;
+            let name = declared.variable();
             let flag = match key {
                 "run-dir" => run_dir.map(|dir| dir.display().to_string()),
-                _ => args.flag(key),
+                _ => args.flags.0.get(key).cloned(),
             };
             let setting = if let Some(value) = flag {
                 (value, "flag".to_string())
@@ -191,7 +120,7 @@ impl Settings {
             } else if let Some(value) = file.get(key) {
                 (toml_to_string(value, path, key)?, path.to_string())
             } else {
-                (default.to_string(), DEFAULT_ORIGIN.to_string())
+                (declared.default.to_string(), DEFAULT_ORIGIN.to_string())
             };
             values.insert(key, setting);
         }
@@ -206,26 +135,26 @@ impl Settings {
         self.values.get(key).is_some_and(|(_, origin)| origin == DEFAULT_ORIGIN)
     }
 
-    fn own_flag(&self, key: &'static str) -> Result<Option<bool>> {
-        (!self.is_default(key)).then(|| self.parsed(key, "true or false")).transpose()
+    fn value<T>(&self, setting: Setting<T>) -> Result<T> {
+        self.read(&setting, setting.parse)
     }
 
-    fn parsed<T: std::str::FromStr>(&self, key: &'static str, expected_format: &str) -> Result<T> {
-        let Some((value, origin)) = self.values.get(key) else { bail!("{key} has no value") };
-        value
-            .parse()
-            .map_err(|_| anyhow!("invalid {key} {value:?} ({origin}): expected {expected_format}"))
+    /// Returns `None` unless the node's configuration has a value.
+    fn own<T>(&self, setting: Setting<T>) -> Result<Option<T>> {
+        (!self.is_default(setting.name)).then(|| self.value(setting)).transpose()
     }
 
     /// Parses a value with the given parser. Values for the agent are parsed here too, so that an
     /// invalid setting is reported before anything is created.
     fn read<T, E: std::fmt::Display>(
         &self,
-        key: &'static str,
+        setting: &Declaration,
         parse: impl Fn(&str) -> Result<T, E>,
     ) -> Result<T> {
+        let key = setting.name;
         let Some((value, origin)) = self.values.get(key) else { bail!("{key} has no value") };
-        parse(value).map_err(|error| anyhow!("invalid {key} {value:?} ({origin}): {error}"))
+        let shown = if setting.is_secret { String::new() } else { format!(" {value:?}") };
+        parse(value).map_err(|error| anyhow!("invalid {key}{shown} ({origin}): {error}"))
     }
 
     /// Validates and parses all settings.
@@ -236,8 +165,6 @@ impl Settings {
             std::path::absolute(path).with_context(|| format!("invalid {key} {path:?}"))
         };
         let data_dir = directory("data-dir")?;
-        let list = |key| self.get(key).split(',').map(str::trim).filter(|part| !part.is_empty());
-        let docker_config = self.get("docker-config");
         let cgroup_parent = match self.get("cgroup-parent") {
             "" => default_cgroup_parent(&data_dir),
             parent if parent.starts_with('/') && !parent.contains("..") => parent.to_string(),
@@ -247,87 +174,70 @@ impl Settings {
                 )
             }
         };
-        let quic: SocketAddr = self.parsed("quic", "ADDRESS:PORT, for example 0.0.0.0:7443")?;
+        let quic = self.value(table::QUIC)?;
+        let next_port = quic.port().checked_add(1).filter(|_| quic.port() != 0);
         Ok(NodeConfig {
-            run_dir: directory("run-dir")?,
+            run_dir: directory(table::RUN_DIR.name)?,
             isolation: self.isolation()?,
-            http: self.parsed("http", "ADDRESS:PORT, for example 0.0.0.0:8080 or [::1]:8080")?,
-            default_http: self.is_default("http"),
-            additional_http: [
-                ("chronos", "ADDRESS:PORT, for example 0.0.0.0:4400"),
-                (
-                    "mesos",
-                    "ADDRESS:PORT, or several with commas, for example 0.0.0.0:5050,0.0.0.0:5051",
-                ),
-            ]
-            .into_iter()
-            .filter(|(name, _)| !self.get(name).is_empty())
-            .map(|(name, expected)| {
-                self.read(name, |text| {
-                    let addresses = text.split(',').map(|address| address.trim().parse());
-                    addresses
-                        .collect::<Result<Vec<SocketAddr>, _>>()
-                        .or(Err(format!("expected {expected}")))
-                })
-            })
-            .collect::<Result<Vec<_>, _>>()?
-            .concat(),
+            http: self.value(table::HTTP)?,
+            default_http: self.is_default(table::HTTP.name),
+            additional_http: [self.value(table::CHRONOS)?, self.value(table::MESOS)?].concat(),
             quic,
-            wireguard_port: match (self.get("wireguard-port"), quic.port()) {
-                ("", 0 | u16::MAX) => WIREGUARD_PORT,
-                ("", port) => port + 1,
-                _ => self.parsed::<NonZeroU16>("wireguard-port", "a port from 1 to 65535")?.get(),
-            },
+            wireguard_port: self
+                .value(table::WIREGUARD_PORT)?
+                .or(next_port)
+                .unwrap_or(WIREGUARD_PORT),
             name: self.name()?,
-            default_name: self.get("name").is_empty(),
+            default_name: self.value(table::NAME)?.is_empty(),
             token: self.token()?,
-            bootstrap_file: (!self.get("founding").is_empty()).then(|| self.get("founding").into()),
-            join: (!self.get("join").is_empty()).then(|| self.get("join").to_string()),
-            advertise_host: self.read("advertise-host", parse_host)?,
-            default_network_name: Some(self.get("default-network-name").to_string())
-                .filter(|name| !name.is_empty()),
-            attributes: self.read("attributes", parse_attributes)?,
-            resources: self.read("resources", parse_resources)?,
-            open_api: self.parsed("open-api", "true or false")?,
+            bootstrap_file: self.value(table::FOUNDING)?,
+            join: self.value(table::JOIN)?,
+            advertise_host: self.value(table::ADVERTISE_HOST)?,
+            attributes: self.read(&table::ATTRIBUTES, parse_attributes)?,
+            resources: self.read(&table::RESOURCES, parse_resources)?,
+            open_api: self.value(table::OPEN_API)?,
             setup_code: self.setup_code()?,
-            allow_host_volumes: self.own_flag("allow-host-volumes")?,
-            allow_privileged: self.own_flag("allow-privileged")?,
-            host_kv: self.parsed("host-kv", "true or false")?,
-            kv_write_rate: self
-                .parsed("kv-write-rate", "a number of writes per second, or 0 for no limit")?,
-            insecure_registries: list("insecure-registries").map(str::to_string).collect(),
-            docker_config: (!docker_config.is_empty()).then(|| docker_config.into()),
-            allow_origins: list("access-control-allow-origin").map(str::to_string).collect(),
-            artifact_store: self.parsed("artifact-store", "true or false")?,
-            dns: self.parsed("dns", "network, machine or off")?,
-            service_ports: self.parsed("service-ports", "network, route, cluster or off")?,
-            acme: self.acme()?,
-            webhook: self.webhook()?,
+            allow_host_volumes: self.own(table::ALLOW_HOST_VOLUMES)?,
+            allow_privileged: self.own(table::ALLOW_PRIVILEGED)?,
+            host_kv: self.value(table::HOST_KV)?,
+            insecure_registries: self.value(table::INSECURE_REGISTRIES)?,
+            docker_config: self.value(table::DOCKER_CONFIG)?,
+            allow_origins: self.value(table::ACCESS_CONTROL_ALLOW_ORIGIN)?,
+            artifact_store: self.value(table::ARTIFACT_STORE)?,
+            dns: self.read(&table::DNS, |text| {
+                text.parse().or(Err("expected network, machine or off"))
+            })?,
+            service_ports: self.value(table::SERVICE_PORTS)?,
+            of_master: self.of_master()?,
             cgroup_parent,
-            agent_timeout: self.read("agent-timeout", parse_timeout)?,
-            rebalance: self.parsed("rebalance", "true or false")?,
-            voter_grace: self.read("voter-grace", parse_timeout)?,
-            update_grace: self.read("update-grace", parse_timeout)?,
-            sysfs: PathBuf::from(self.get("sysfs")),
+            sysfs: self.value(table::SYSFS)?.into(),
             settings: self.json(),
             data_dir,
         })
     }
 
-    /// Validates the webhook URL. Errors omit the URL, because it may contain a secret.
-    fn webhook(&self) -> Result<Option<String>> {
-        let url = self.get("webhook").trim();
-        if url.is_empty() {
-            return Ok(None);
+    /// Checks and returns the values that replace the cluster's.
+    fn of_master(&self) -> Result<OwnSettings> {
+        let mut own = OwnSettings::new();
+        for setting in table::in_scope(Scope::Masters) {
+            self.read(setting, setting.check)?;
+            let value = self.get(setting.name).trim();
+            if !self.is_default(setting.name) && !value.is_empty() {
+                own.insert(setting.name, value.into());
+            }
         }
-        let parsed = url.parse::<http::Uri>().ok().filter(|uri| {
-            matches!(uri.scheme_str(), Some("http" | "https"))
-                && uri.host().is_some_and(|h| !h.is_empty())
-        });
-        match parsed {
-            Some(_) => Ok(Some(url.to_string())),
-            None => bail!("invalid webhook URL: expected http://HOST/PATH or https://HOST/PATH"),
+        let has_no_effect =
+            |name: &&&str| name.starts_with("acme-") && **name != table::ACME_DNS_TIMEOUT.name;
+        if let Some(name) =
+            own.keys().find(has_no_effect).filter(|_| !own.contains_key(table::ACME.name))
+        {
+            bail!("{name} requires acme to be set");
         }
+        AcmeServer::check(bramble_master::settings::Settings {
+            own: Some(&own),
+            cluster: &<_>::default(),
+        })?;
+        Ok(own)
     }
 
     fn name(&self) -> Result<String> {
@@ -372,7 +282,8 @@ impl Settings {
 
     /// Returns the value for display, with secrets hidden.
     fn redacted<'a>(key: &str, value: &'a str) -> &'a str {
-        if REDACTED_KEYS.contains(&key) && !value.is_empty() { "(hidden)" } else { value }
+        let is_secret = table::of_nodes().any(|setting| setting.name == key && setting.is_secret);
+        if is_secret && !value.is_empty() { table::HIDDEN } else { value }
     }
 
     /// Returns all settings as JSON: `{"key":{"value":..,"origin":..}}`.
@@ -407,37 +318,6 @@ fn default_cgroup_parent(data_dir: &Path) -> String {
     }
     let text = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.into());
     format!("/bramble-{}", short_name(text.as_os_str().as_encoded_bytes()))
-}
-
-/// Parses the hostname or IP address, without a port, that clients will connect to.
-fn parse_host(text: &str) -> Result<Option<String>, &'static str> {
-    let is_valid = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
-    match text.trim() {
-        "" => Ok(None),
-        host if host.parse::<IpAddr>().is_ok() => Ok(Some(host.into())),
-        host if host.len() <= 253 && host.chars().all(is_valid) => Ok(Some(host.into())),
-        _ => Err("expected a hostname or IP address without a port, for example pi-1.lan"),
-    }
-}
-
-/// Parses a timeout such as `90s` or `5m`. Less than a second would evict nodes that pause briefly,
-/// and no returning node needs more than a week.
-fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
-    const EXPECTED_FORMAT: &str = "expected whole seconds or minutes from 1s to 10080m (one week), for example 90s or \
-         5m";
-    const RANGE: RangeInclusive<u64> = 1..=7 * 24 * 60 * 60;
-    let (number, seconds) = match (text.strip_suffix('s'), text.strip_suffix('m')) {
-        (Some(number), _) => (number, 1),
-        (None, Some(number)) => (number, 60),
-        (None, None) => return Err(EXPECTED_FORMAT),
-    };
-    let number: u32 = number.parse().map_err(|_| EXPECTED_FORMAT)?;
-    let total_seconds = u64::from(number) * seconds;
-    if RANGE.contains(&total_seconds) {
-        Ok(Duration::from_secs(total_seconds))
-    } else {
-        Err(EXPECTED_FORMAT)
-    }
 }
 
 /// Returns an eight-character hash of a name.

@@ -2,7 +2,10 @@
 
 use crate::output::{escape_line, write};
 use anyhow::Result;
+use bramble_core::units::format_size;
 use std::io::{IsTerminal, stdout};
+
+pub use bramble_core::units::format_age as age;
 
 const STATUS_COLUMNS: [&str; 5] = ["STATE", "STATUS", "HEALTH", "OUTCOME", "LAST"];
 
@@ -92,18 +95,12 @@ fn natural_key(text: &str) -> Vec<u8> {
         .collect()
 }
 
-/// Formats seconds as a short duration, such as `12s`, `3m`, `5h` or `2d`.
-pub fn age(seconds: u64) -> String {
-    match seconds {
-        0..=119 => format!("{seconds}s"),
-        120..=7_199 => format!("{}m", seconds / 60),
-        7_200..=172_799 => format!("{}h", seconds / 3_600),
-        _ => format!("{}d", seconds / 86_400),
-    }
+/// Formats a size as the web UI does. Scripts rely on one word with a decimal unit, such as `1.2MB`, so a pipe gets that.
+pub fn size(bytes: u64) -> String {
+    if stdout().is_terminal() { format_size(bytes) } else { piped_size(bytes) }
 }
 
-/// Formats bytes with a decimal unit, such as `1.2MB`, as is usual for image sizes.
-pub fn size(bytes: u64) -> String {
+fn piped_size(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["kB", "MB", "GB", "TB"];
     if bytes < 1_000 {
         return format!("{bytes}B");
@@ -150,7 +147,7 @@ mod tests {
         for (bytes, text) in
             [(5, "5B"), (1_234, "1.2kB"), (999_960, "1.0MB"), (16_000_000, "16.0MB")]
         {
-            assert_eq!(size(bytes), text);
+            assert_eq!(piped_size(bytes), text);
         }
     }
 }

@@ -11,7 +11,7 @@ mod logs;
 mod os;
 
 use crate::sandboxes::{LogError, LogReader};
-use bramble_protocol::setting::how_to_allow;
+use bramble_protocol::settings::how_to_allow;
 pub use os::{InitClient, runs_from_image, serve_masters};
 
 use crate::images::{ImageError, Images, Login, Naming};

@@ -1,8 +1,13 @@
 //! Tests of resolving settings from flags, environment variables and files.
 
 use super::*;
-use bramble_client::commands::RUN_DIR_VARIABLE;
-use clap::Args;
+use bramble_client::commands::{RUN_DIR, RUN_DIR_VARIABLE};
+use clap::{Args, FromArgMatches};
+
+fn flags(words: &[&str]) -> NodeArgs {
+    let command = NodeArgs::augment_args(clap::Command::new("up").no_binary_name(true));
+    NodeArgs::from_arg_matches(&command.get_matches_from(words)).expect("the flags parse")
+}
 
 fn resolve(args: &NodeArgs, env: &[(&str, &str)], file: &str) -> Result<Settings> {
     let table = file.parse().expect("test file is TOML");
@@ -13,7 +18,7 @@ fn resolve(args: &NodeArgs, env: &[(&str, &str)], file: &str) -> Result<Settings
 
 #[test]
 fn flag_beats_variable_beats_file_beats_default() {
-    let args = NodeArgs { http: Some("1.1.1.1:1".into()), ..NodeArgs::default() };
+    let args = flags(&["--http", "1.1.1.1:1"]);
     let env = [("BRAMBLE_HTTP", "2.2.2.2:2"), ("BRAMBLE_NAME", "pi-1")];
     let settings = resolve(&args, &env, "name = \"pi-2\"\nopen-api = true").expect("resolves");
     assert_eq!(settings.values["http"], ("1.1.1.1:1".into(), "flag".into()));
@@ -27,10 +32,14 @@ fn flag_beats_variable_beats_file_beats_default() {
         assert_eq!(settings.expect("resolves").values["run-dir"].1, from);
     }
     assert_eq!(settings.values["quic"], ("0.0.0.0:7443".into(), "default".into()));
-    assert!(settings.node().expect("valid settings").rebalance);
-    let args = NodeArgs { no_rebalance: true, ..NodeArgs::default() };
+    assert!(settings.node().expect("valid settings").of_master.is_empty());
+    let args = flags(&["--no-rebalance"]);
     let off = resolve(&args, &[], "rebalance = true").expect("resolves");
-    assert!(!off.node().expect("valid settings").rebalance, "the flag beats the file");
+    assert_eq!(
+        off.node().expect("valid settings").of_master["rebalance"],
+        "false",
+        "the flag beats the file"
+    );
 }
 
 #[test]
@@ -67,7 +76,7 @@ fn a_token_is_checked_and_never_shown() {
 
 #[test]
 fn an_empty_token_does_not_bootstrap_a_cluster() {
-    let flag = |token: &str| NodeArgs { token: Some(token.into()), ..NodeArgs::default() };
+    let flag = |token: &str| flags(&["--token", token]);
     for (args, env, file, origin) in [
         (flag(""), vec![], "", "flag"),
         (flag(" \n"), vec![], "", "flag"),
@@ -86,12 +95,12 @@ fn an_empty_token_does_not_bootstrap_a_cluster() {
 
 #[test]
 fn durations_need_a_unit_and_errors_name_the_range() {
-    for (text, seconds) in [("1s", 1), ("90s", 90), ("5m", 300), ("10080m", 604_800)] {
-        assert_eq!(parse_timeout(text), Ok(Duration::from_secs(seconds)), "{text}");
+    for (text, seconds) in [("1s", 1), ("90s", 90), ("1h5m", 3900), ("10080m", 604_800)] {
+        assert_eq!((table::AGENT_TIMEOUT.parse)(text), Ok(Duration::from_secs(seconds)), "{text}");
     }
-    for bad in ["0s", "0m", "1ms", "-1s", "1.5s", "90", "", "604801s", "10081m", "1h"] {
-        let error = parse_timeout(bad).expect_err(bad);
-        assert!(error.contains("1s to 10080m"), "{bad}: {error}");
+    for bad in ["0s", "0m", "1ms", "-1s", "90", "", "604801s", "10081m"] {
+        let error = (table::AGENT_TIMEOUT.parse)(bad).expect_err(bad);
+        assert!(error.contains("1s to 7d"), "{bad}: {error}");
     }
 }
 
@@ -110,5 +119,30 @@ fn commands_that_do_not_run_a_node_show_only_location_flags() {
         .filter(|arg| !arg.is_hide_set())
         .map(|arg| arg.get_id().to_string())
         .collect();
-    assert_eq!(visible, ["data_dir", "isolation", "cgroup_parent", "config", "print_config"]);
+    assert_eq!(visible, ["data-dir", "isolation", "cgroup-parent", "config", "print_config"]);
+}
+
+/// Replaces the table of settings below each heading, and keeps the text around it.
+#[test]
+fn the_configuration_reference_is_current() {
+    let mut page = include_str!("../../../docs/reference/configuration.md").to_string();
+    for section in table::ALL.chunk_by(|a, b| a.section == b.section) {
+        let mut rows =
+            String::from("| Setting | Default | Scope | Description |\n|---|---|---|---|");
+        for Declaration { name, default, scope, flag, description, .. } in section {
+            let default = if default.is_empty() { String::new() } else { format!("`{default}`") };
+            let scope = match (scope, flag) {
+                (Scope::Node | Scope::Location, _) => "Node",
+                (_, table::Flag::Absent) => "Cluster",
+                _ => "Node or cluster",
+            };
+            rows += &format!("\n| `{name}` | {default} | {scope} | {description} |");
+        }
+        let heading =
+            page.find(&format!("# {}\n", section[0].section)).expect("the section exists");
+        let start = heading + page[heading..].find("| Setting |").expect("it has a table");
+        let end = start + page[start..].find("\n\n").expect("the table ends");
+        page.replace_range(start..end, &rows);
+    }
+    bramble_golden::check_generated("docs/reference/configuration.md", &page);
 }

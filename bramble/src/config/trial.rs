@@ -83,7 +83,7 @@ impl Settings {
     /// Parses the setting, and checks that the others agree with it.
     pub(super) fn isolation(&self) -> Result<Isolation> {
         if !self.is_trial() {
-            return self.read("isolation", |text| {
+            return self.read(&super::table::ISOLATION, |text| {
                 (text == "containers")
                     .then_some(Isolation::Containers)
                     .ok_or("expected containers or none")
@@ -96,8 +96,11 @@ impl Settings {
             );
         }
         for key in LISTEN_ADDRESSES {
-            let mut addresses =
-                self.get(key).split(',').filter_map(|text| text.trim().parse::<SocketAddr>().ok());
+            let mut addresses = self
+                .get(key)
+                .split(',')
+                .flat_map(str::split_whitespace)
+                .filter_map(|text| text.parse::<SocketAddr>().ok());
             ensure!(
                 addresses.all(|address| address.ip().is_loopback()),
                 "with --isolation none, {key} must be a loopback address, such as 127.0.0.1:PORT"

@@ -4,7 +4,7 @@
 use bramble_core::command::{Command, Rejection};
 use bramble_core::level::LEVEL;
 use bramble_core::model::{NodeId, NodeRole, State};
-use bramble_master::acme::{Acme, AcmeServer};
+use bramble_master::acme::Acme;
 use bramble_master::backup::{AutomaticBackups, BackupSource, Backups};
 use bramble_master::callers::Callers;
 use bramble_master::consensus::{Consensus, ConsensusConfig, ConsensusError, Members};
@@ -29,6 +29,7 @@ use bramble_master::node_tls::ApiTls;
 use bramble_master::peers::Peers;
 use bramble_master::propose::{Propose, ProposeError};
 use bramble_master::raft_members::Membership;
+use bramble_master::settings::OwnSettings;
 use bramble_master::store::Store;
 use bramble_master::streams::OpenStream;
 use bramble_master::vault::Vault;
@@ -83,20 +84,7 @@ pub struct MasterConfig {
     pub levels: Arc<dyn LogLevels>,
     /// The tasks as the agent on the same node reports them.
     pub local_state: Option<LocalStateSource>,
-    /// How long an agent may be without a session before its tasks count as unreachable.
-    pub agent_timeout: Duration,
-    /// Whether this master, as the leader, rebalances tasks onto recently joined agents.
-    pub rebalance: bool,
-    /// How long a voter may be unreachable before another master replaces it.
-    pub voter_grace: Duration,
-    /// How long all masters must run a new version before its features prevent a downgrade.
-    pub update_grace: Duration,
-    /// The ACME server from which HTTPS certificates are ordered.
-    pub acme: Option<AcmeServer>,
-    /// The URL that receives alerts.
-    pub webhook: Option<String>,
-    /// Writes per second that each key space may make; 0 is unlimited.
-    pub kv_write_rate: u32,
+    pub settings: OwnSettings,
 }
 
 /// A running master.
@@ -137,6 +125,7 @@ impl Master {
         let mut log = ConsensusConfig::of_node(&config.data_dir, local_id.clone());
         log.bootstraps = config.keys.bootstrap.is_some();
         let (consensus, store) = Consensus::open(log, peers.clone()).await?;
+        store.configure(config.settings.clone());
         let propose: Arc<dyn Propose> = consensus.clone();
         if config.keys.bootstrap.is_some() {
             consensus.bootstrap().await?;
@@ -237,18 +226,8 @@ impl Master {
             node_id: local_id.clone(),
             membership,
             contacts: peers.clone(),
-            voter_grace: config.voter_grace,
-            update_grace: config.update_grace,
-            rebalance: config.rebalance,
         };
-        let acme_hosts = config.acme.iter().flat_map(|server| server.hosts.clone()).collect();
-        let acme = Acme::new(
-            config.acme,
-            dispatcher.clone(),
-            store.clone(),
-            vault.clone(),
-            propose.clone(),
-        );
+        let acme = Acme::new(dispatcher.clone(), store.clone(), vault.clone(), propose.clone());
         let acme = Arc::new(acme);
         let hub = Arc::new(Hub::new(store.clock().clone()));
         let leader_loops = LeaderLoops {
@@ -257,7 +236,6 @@ impl Master {
             dispatcher: dispatcher.clone(),
             ca: authority.clone(),
             acme: acme.clone(),
-            agent_timeout: config.agent_timeout,
             hub: hub.clone(),
             address: format!("{}:{}", config.api.hostname, config.listeners.http().port()),
         };
@@ -281,12 +259,7 @@ impl Master {
             tokio::spawn(run_peer_tasks(peers, config.endpoint, peer_server.clone(), stop.clone())),
         ];
         let stepping_down = (consensus.clone(), store.clone());
-        let keys = Replica::new(
-            store.clone(),
-            consensus.clone(),
-            leadership.clone(),
-            config.kv_write_rate,
-        );
+        let keys = Replica::new(store.clone(), consensus.clone(), leadership.clone());
         let peer_masters =
             PeerMasters::new(local_id.clone(), config.links, store.clone(), leadership, |pipe| {
                 Box::pin(api::is_responsive(pipe))
@@ -298,9 +271,9 @@ impl Master {
             store: store.clone(),
             vault: vault.clone(),
             name: config.name.clone(),
-            acme_hosts,
             cached: Mutex::default(),
         };
+        let webhook = Webhook { store: store.clone(), vault: vault.clone() };
         let control_plane = ControlPlane {
             propose,
             gate: consensus.clone(),
@@ -328,13 +301,10 @@ impl Master {
             dismissal,
             control_plane: Some(Arc::new(control_plane)),
         };
-        if let Some(url) = config.webhook {
-            let (api, webhook) = (api.clone(), Webhook { url, store: api.store.clone() });
-            let stop = stop.clone();
-            tasks.push(tokio::spawn(async move {
-                stop.run_until_cancelled(webhook.run(|| api.alerts_to_report())).await;
-            }));
-        }
+        let reporter = api.clone();
+        let deliveries = async move { webhook.run(|| reporter.alerts_to_report()).await };
+        let deliveries = stop.clone().run_until_cancelled_owned(deliveries);
+        tasks.push(tokio::spawn(async { deliveries.await.unwrap_or_default() }));
         let api = api::serve(api, config.api, config.listeners, relayed, stop.clone());
         let api = tokio::spawn(api);
         let running = Mutex::new(Some(Running { api, tasks }));

@@ -173,13 +173,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
                 keys,
                 levels: levels.clone(),
                 local_state: Some(state_source.clone()),
-                agent_timeout: config.agent_timeout,
-                rebalance: config.rebalance,
-                voter_grace: config.voter_grace,
-                update_grace: config.update_grace,
-                acme: config.acme.clone(),
-                webhook: config.webhook.clone(),
-                kv_write_rate: config.kv_write_rate,
+                settings: config.of_master.clone(),
             };
             Some(Arc::new(Master::start(config).await?))
         }
@@ -382,7 +376,6 @@ fn api_config(config: &NodeConfig, agents: Arc<OnceLock<AgentHandle>>) -> Result
             own_pid: Some(std::process::id()),
         },
         hostname: config.name.clone(),
-        default_network_name: config.default_network_name.clone(),
         allow_origins: config.allow_origins.clone(),
         artifacts: artifacts(config)?,
         settings: config.settings.clone(),

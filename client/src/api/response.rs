@@ -42,6 +42,12 @@ impl<T: DeserializeOwned> ApiResponse<T> {
         Self { subject, ..self }
     }
 
+    /// Returns the texts of the response's `Warning` headers with the code 299.
+    pub fn warnings(&self) -> impl Iterator<Item = &str> {
+        let headers = self.headers.get_all(http::header::WARNING).into_iter();
+        headers.filter_map(|value| value.to_str().ok()?.strip_prefix("299 - \"")?.strip_suffix('"'))
+    }
+
     /// Wraps the body in a list with a single item.
     pub fn into_list(self) -> ApiResponse<Vec<T>> {
         ApiResponse::strict(self.headers, Value::Array(vec![self.json]))

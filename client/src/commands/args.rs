@@ -3,12 +3,14 @@
 use crate::api::{ApiResponse, Client, Target};
 use crate::output::print_json;
 use anyhow::Result;
+use bramble_core::model::BYTES_PER_MIB;
+use bramble_core::units::{parse_seconds, parse_size};
 use clap::Args;
 use serde::de::DeserializeOwned;
 use std::path::PathBuf;
 
 /// Default for `--run-dir`. It is on tmpfs because its contents are invalid after a reboot.
-pub const RUN_DIR: &str = "/run/bramble";
+pub const RUN_DIR: &str = bramble_protocol::settings::RUN_DIR.declaration.default;
 /// Sets the run directory for both nodes and client commands.
 pub const RUN_DIR_VARIABLE: &str = "BRAMBLE_RUN_DIR";
 
@@ -64,6 +66,26 @@ pub(super) fn name(text: &str) -> Result<String, String> {
         "" => Err("name or ID must not be empty".into()),
         _ => Ok(text.into()),
     }
+}
+
+/// Parses a duration. A number without a unit is in seconds.
+pub(super) fn seconds<T: TryFrom<u64>>(text: &str) -> Result<T, &'static str> {
+    let seconds = text.parse().ok().or_else(|| parse_seconds(text));
+    seconds
+        .and_then(|seconds| seconds.try_into().ok())
+        .ok_or("expected a duration, such as 90s, 5m or 1h30m")
+}
+
+/// Parses a size into MiB. A number without a unit is in MiB.
+pub(super) fn mebibytes(text: &str) -> Result<u32, &'static str> {
+    let with_unit = || {
+        parse_size(text)
+            .filter(|_| text.ends_with(char::is_alphabetic))?
+            .div_ceil(BYTES_PER_MIB)
+            .try_into()
+            .ok()
+    };
+    text.parse().ok().or_else(with_unit).ok_or("expected a size, such as 512M or 2G")
 }
 
 #[cfg(test)]

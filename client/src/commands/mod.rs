@@ -202,29 +202,7 @@ pub enum ClientCommand {
     )]
     Network(cluster::network::NetworkCommand),
     /// Show or change cluster-wide settings
-    ///
-    /// dropout-tolerance: how long a node may be unreachable before its tasks are replaced. With
-    /// `auto`, that is about 3 seconds, or 20 seconds for nodes on Wi-Fi and nodes that temporarily
-    /// lost their connection in the last 24 hours.
-    ///
-    /// network-range: the IPv4 range from which tasks on networks get their addresses, or `auto`.
-    /// Changing it restarts those tasks.
-    ///
-    /// network-transport: `wireguard`, or `plain` for unencrypted routing on a trusted LAN.
-    ///
-    /// cluster-address: a free LAN address that a healthy node holds, for the API and all published
-    /// ports, or `none`.
-    ///
-    /// trusted-proxies: the addresses or networks of proxies whose X-Forwarded-* headers are
-    /// accepted, separated by commas, or `none`.
-    ///
-    /// allow-host-volumes, allow-privileged: `true` lets every user who can deploy take control of the
-    /// nodes, through host paths and devices or through privileged containers.
-    ///
-    /// api-port: the port of the API and the web UI. Nodes restart to change it, and tasks keep running.
-    ///
-    /// The last three can be set for one node, and `default` removes a value. A value in a node's own
-    /// configuration wins.
+    #[command(long_about = cluster::settings::long_help())]
     #[command(
         after_help = "Examples:\n  bramble settings\n  bramble settings dropout-tolerance=30s\n  bramble settings cluster-address=192.168.1.250"
     )]

@@ -3,6 +3,7 @@
 use crate::api::marathon::{App, DeploymentResult, Task};
 use crate::api::{ApiResponse, Client, ClientError};
 use crate::commands::args::GlobalArgs;
+use crate::commands::args::seconds;
 use crate::output::{escape_line, print, print_json};
 use anyhow::{Result, bail};
 use bramble_core::model::{LABEL_ON_UNHEALTHY, LABEL_READY_WHEN, LABEL_RESTART};
@@ -35,8 +36,8 @@ pub struct WaitArgs {
     /// or blue/green deployment is waiting for `promote` or `withdraw`
     #[arg(long)]
     pub(crate) wait: bool,
-    /// Maximum time to wait, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_S)]
+    /// Maximum time to wait
+    #[arg(long, value_name = "DURATION", value_parser = seconds::<u64>, default_value_t = TIMEOUT_S)]
     pub(crate) timeout: u64,
     #[arg(skip)]
     pub(crate) until: Until,

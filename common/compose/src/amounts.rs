@@ -1,21 +1,16 @@
 //! Parses sizes, durations and numbers in Docker's formats.
 
+use bramble_core::units::{parse_seconds, parse_size};
+
 const MIB: u64 = 1 << 20;
 /// The largest duration that Marathon accepts, in seconds.
-const SECONDS_MAX: f64 = i32::MAX as f64;
+const SECONDS_MAX: u64 = i32::MAX as u64;
+/// The largest volume or memory size that Marathon's JSON can represent.
+const BYTES_MAX: u64 = 1 << 60;
 const CPUS_MAX: f64 = 1_000_000.0;
 
-/// Parses a size such as `64m`, `1.5g`, `512 MiB` or `100` into bytes.
 pub(crate) fn bytes(text: &str) -> Option<u64> {
-    let lower = text.trim().to_ascii_lowercase();
-    let lower = lower.strip_suffix('b').unwrap_or(&lower);
-    let lower = lower.strip_suffix('i').unwrap_or(lower);
-    let units = [('k', 10), ('m', 20), ('g', 30), ('t', 40), ('p', 50)];
-    let unit = units.iter().find_map(|(unit, shift)| Some((lower.strip_suffix(*unit)?, *shift)));
-    let (digits, shift) = unit.unwrap_or((lower, 0));
-    let size = number(digits)? * (1_u64 << shift) as f64;
-    // This is the largest volume or memory size that Marathon's JSON can represent.
-    (size <= (1_u64 << 60) as f64).then_some(size.ceil() as u64)
+    parse_size(text.trim()).filter(|bytes| *bytes <= BYTES_MAX)
 }
 
 /// Parses a size into MiB, rounded up.
@@ -26,31 +21,7 @@ pub(crate) fn mib(text: &str) -> Option<u64> {
 /// Parses a duration such as `1m30s`, `500ms` or `10` into seconds. Rounds up, because Marathon
 /// only supports whole seconds.
 pub(crate) fn seconds(text: &str) -> Option<u64> {
-    let mut rest = text.trim();
-    let mut sum = 0.0;
-    if rest.is_empty() {
-        return None;
-    }
-    while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let (digits, tail) = rest.split_at(end);
-        let end = tail.find(|c: char| c.is_ascii_digit()).unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(end);
-        let factor = match unit.trim() {
-            "w" => 604_800.0,
-            "d" => 86_400.0,
-            "h" => 3600.0,
-            "m" => 60.0,
-            "s" | "" => 1.0,
-            "ms" => 1e-3,
-            "us" | "µs" => 1e-6,
-            "ns" => 1e-9,
-            _ => return None,
-        };
-        sum += number(digits)? * factor;
-        rest = tail;
-    }
-    (sum <= SECONDS_MAX).then_some(sum.ceil() as u64)
+    parse_seconds(text).filter(|seconds| *seconds <= SECONDS_MAX)
 }
 
 /// Parses a number of cores, rounded to three decimal places.

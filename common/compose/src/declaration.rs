@@ -5,8 +5,8 @@ use crate::error::TranslateError;
 use crate::file::ComposeFile;
 use crate::mount::Mount;
 use crate::yaml::{Node, text};
-use bramble_core::docker::parse_size;
 use bramble_core::model::ReplicationOptions;
+use bramble_core::units::parse_size;
 use std::collections::BTreeMap;
 
 /// The keys of a volume's `x-bramble`.

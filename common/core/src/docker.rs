@@ -5,7 +5,6 @@ mod capability;
 mod value;
 
 pub use capability::{CAPABILITIES, DEFAULT_CAPABILITIES};
-pub use value::bytes as parse_size;
 
 use capability::capability;
 use std::str::FromStr;

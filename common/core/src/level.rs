@@ -82,3 +82,5 @@ pub(crate) const ENTRY_POINTS_LABEL: u32 = 12;
 pub(crate) const TRUSTED_VERSIONS: u32 = 12;
 /// A full restore applies the saved settings even if the new cluster has some of its own.
 pub(crate) const RESTORED_SETTINGS: u32 = 12;
+/// The settings of masters, such as ACME and the webhook, can be set for the whole cluster.
+pub const MASTER_SETTINGS: u32 = 12;

@@ -38,6 +38,7 @@ pub mod state_machine;
 pub mod taskenv;
 pub mod text;
 pub mod typo;
+pub mod units;
 pub mod validate;
 pub mod volumes;
 

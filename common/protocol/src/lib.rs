@@ -20,7 +20,7 @@ pub mod operations;
 pub mod peer;
 pub mod rest;
 pub mod secret;
-pub mod setting;
+pub mod settings;
 pub mod timestamp;
 pub mod usage;
 pub mod volume;
@@ -55,6 +55,7 @@ pub const ACME_ORDERS: &str = "acme-orders";
 pub fn is_cluster_secret(name: &str) -> bool {
     [HTTPS_CA_SECRET, FIRST_USER_CODE, ACME_ACCOUNT, ACME_DNS, ACME_ORDERS].contains(&name)
         || name.starts_with(backup::SECRETS_PREFIX)
+        || name.starts_with(settings::SECRETS_PREFIX)
 }
 
 /// Returns the name of the secret that holds a host's ACME certificate.

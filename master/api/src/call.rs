@@ -16,6 +16,7 @@ use axum::body::Body;
 use bramble_core::model::State;
 use bramble_master::masters::LeaderRoute;
 use bramble_master::store::Store;
+use bramble_protocol::settings::DEFAULT_NETWORK_NAME;
 use http::{HeaderMap, Method, Uri, header};
 use serde_json::Value;
 use std::net::Ipv4Addr;
@@ -43,8 +44,6 @@ pub(crate) struct Shared {
     pub(crate) web_ui: WebUi,
     /// The node's name.
     pub(crate) hostname: String,
-    /// Default name for container networks that are defined without a name.
-    pub(crate) default_network_name: Option<String>,
     /// Bound HTTP port.
     pub(crate) port: u16,
     pub(crate) started: Instant,
@@ -145,7 +144,7 @@ impl RequestContext {
 
     /// Applies the defaults from this node's settings to a body that defines apps, pods or groups.
     pub(crate) fn definition(&self, mut body: Value) -> Value {
-        if let Some(name) = &self.shared.default_network_name {
+        if let Some(name) = &self.shared.api.store.setting(DEFAULT_NETWORK_NAME) {
             name_networks(&mut body, name);
         }
         body

@@ -10,12 +10,24 @@ use bramble_core::model::{
 use bramble_core::model::{LABEL_BIND, LABEL_FORWARD_AUTH, Label};
 use bramble_core::pattern::needs_ascii_classes;
 use bramble_protocol::rest::error::FieldError;
+use bramble_protocol::settings::{DROPOUT_TOLERANCE, Declaration, Scope};
 
 impl RequestContext {
     /// Fails below a feature level. `features` is a plural noun.
     pub(crate) fn require_level(&self, level: u32, features: &'static str) -> Result<(), ApiError> {
         let is_supported = self.api().store.read(|state| state.level >= level);
         is_supported.then_some(()).ok_or(ApiError::UpgradeFirst(features))
+    }
+}
+
+pub(super) fn check_setting(call: &RequestContext, setting: &Declaration) -> Result<(), ApiError> {
+    match setting.scope {
+        Scope::Masters => {
+            call.require_level(level::MASTER_SETTINGS, "cluster-wide settings of masters")
+        }
+        Scope::EachNode => call.require_level(level::DOCKER_LIFECYCLE, "node settings"),
+        _ if setting.name == DROPOUT_TOLERANCE.name => Ok(()),
+        _ => call.require_level(level::NETWORKS, "network settings"),
     }
 }
 

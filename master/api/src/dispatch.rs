@@ -56,7 +56,6 @@ pub(crate) fn router(
         bind_paths: config.bind_paths.clone(),
         web_ui,
         hostname: config.hostname.clone(),
-        default_network_name: config.default_network_name.clone(),
         port: http.port(),
         started: Instant::now(),
         shutdown,

@@ -16,7 +16,7 @@ use bramble_master::streams::StreamError;
 use bramble_master::vault::VaultError;
 use bramble_protocol::native::ErrorResponse;
 use bramble_protocol::rest::error::{ErrorBody, FieldError};
-use bramble_protocol::setting::turn_on;
+use bramble_protocol::settings::turn_on;
 use bramble_protocol::timestamp;
 use http::{HeaderValue, StatusCode, header};
 use std::net::IpAddr;

@@ -99,9 +99,6 @@ pub struct ApiConfig {
     pub local_access: LocalAccess,
     /// The node's name, as shown in the leader's address.
     pub hostname: String,
-    /// Default name for container networks that are defined without a name
-    /// (`--default-network-name`).
-    pub default_network_name: Option<String>,
     /// Origins allowed to read responses (`--access-control-allow-origin`).
     pub allow_origins: Vec<String>,
     /// The artifact store, if enabled.

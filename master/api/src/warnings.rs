@@ -36,7 +36,7 @@ pub(super) fn of_query(endpoint: &Endpoint, query: &Query) -> Vec<HeaderValue> {
     }))
 }
 
-fn headers(warnings: impl Iterator<Item = String>) -> Vec<HeaderValue> {
+pub(super) fn headers(warnings: impl Iterator<Item = String>) -> Vec<HeaderValue> {
     let header = |warning: String| {
         let text: String = warning.escape_default().take(WARNING_CHARS_MAX).collect();
         HeaderValue::from_str(&format!("299 - \"{}\"", text.trim_end_matches('\\'))).ok()

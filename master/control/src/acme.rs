@@ -59,7 +59,6 @@ impl AcmeServer {
 
 /// Orders and renews certificates. Runs on the leader.
 pub struct Acme {
-    server: Option<AcmeServer>,
     dispatcher: Arc<Dispatcher>,
     store: Arc<Store>,
     vault: Arc<Vault>,
@@ -70,17 +69,12 @@ pub struct Acme {
 
 impl Acme {
     pub fn new(
-        server: Option<AcmeServer>,
         dispatcher: Arc<Dispatcher>,
         store: Arc<Store>,
         vault: Arc<Vault>,
         propose: Arc<dyn Propose>,
     ) -> Acme {
-        dispatcher
-            .certificates()
-            .acme_hosts
-            .get_or_init(|| server.iter().flat_map(|server| server.hosts.clone()).collect());
-        Acme { server, dispatcher, store, vault, propose, storage_error: watch::Sender::default() }
+        Acme { dispatcher, store, vault, propose, storage_error: watch::Sender::default() }
     }
 
     /// Returns the certificates that gateways serve, with their problems.
@@ -88,15 +82,16 @@ impl Acme {
         let certificates = self.dispatcher.certificates().subscribe().borrow().clone();
         let history = self.store.read(|state| self.history(state));
         let storage_error = self.storage_error.borrow().clone();
-        let (key, date) =
-            (self.server.as_ref().map(|server| self.history_key(server)), self.store.date());
+        let server = self.store.read(|state| self.server(state));
+        let key = server.as_ref().map(|server| self.history_key(server));
+        let date = self.store.date();
         let to_view = |(host, served): (&String, &ServedCertificate)| {
             let (origin, secret) = match &served.origin {
                 Origin::Secret(name) => ("secret", Some(name.clone())),
                 Origin::Acme => ("acme", None),
                 Origin::Cluster => ("cluster", None),
             };
-            let orders = match (&self.server, &key) {
+            let orders = match (&server, &key) {
                 (Some(server), Some(key)) => {
                     let need = self.store.read(|state| self.need(state, server, host));
                     let obstacle = history.obstacle(key, host, need, self.store.now());
@@ -131,16 +126,10 @@ impl Acme {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        let order = async {
-            match &self.server {
-                Some(server) => self.order_loop(server).await,
-                None => std::future::pending().await,
-            }
-        };
         tokio::select! {
             () = stop.cancelled() => {}
             () = renew_cluster_certificates => {}
-            () = order => {}
+            () = self.order_loop() => {}
             () = self.raise_alerts(board) => {}
         }
         self.dispatcher.clear_challenge();
@@ -163,17 +152,21 @@ impl Acme {
         }
     }
 
+    fn server(&self, state: &State) -> Option<AcmeServer> {
+        AcmeServer::of(self.store.settings(state)).ok()?
+    }
+
     fn history_key(&self, server: &AcmeServer) -> String {
         self.store.read(|state| server.history_key(state))
     }
 
-    /// Completes once the served certificates, the history or its key differ from those at this call. Users
+    /// Completes once the served certificates, the history or the settings differ from those at this call. Users
     /// remove the history to retry at once.
     fn changed(&self) -> impl Future<Output = ()> {
         let (mut certificates, mut changes) =
             (self.dispatcher.certificates().subscribe(), self.store.watch());
         let history_version = |state: &State| {
-            let key = self.server.as_ref().map(|server| server.history_key(state));
+            let key = self.server(state).map(|server| (server.history_key(state), server.hosts));
             (state.secrets.get(ACME_ORDERS).map(|secret| secret.version), key)
         };
         let version = self.store.read(history_version);
@@ -188,9 +181,20 @@ impl Acme {
         }
     }
 
-    async fn order_loop(&self, server: &AcmeServer) {
+    async fn order_loop(&self) {
+        let mut listed_hosts = Vec::new();
         loop {
             let changed = self.changed();
+            let server = self.store.read(|state| self.server(state));
+            let current = server.as_ref().map(|server| server.hosts.clone()).unwrap_or_default();
+            if current != listed_hosts {
+                listed_hosts = current;
+                self.dispatcher.recheck_certificates();
+            }
+            let Some(server) = &server else {
+                changed.await;
+                continue;
+            };
             let hosts = self.dispatcher.certificates().subscribe().borrow().clone();
             let wait = match self.next(server, &hosts) {
                 Some((Duration::ZERO, host, need)) => {

@@ -8,7 +8,6 @@ use crate::events::{self, Hub};
 use crate::membership::authority::Authority;
 use bramble_protocol::rest::event::EventBody;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +17,6 @@ pub struct LeaderLoops {
     pub dispatcher: Arc<Dispatcher>,
     pub ca: Arc<Authority>,
     pub acme: Arc<Acme>,
-    pub agent_timeout: Duration,
     pub hub: Arc<Hub>,
     /// The `host:port` of this master's API, for the event that announces the leader.
     pub address: String,
@@ -57,8 +55,7 @@ impl LeaderLoops {
     }
 
     fn begin(&self, term: &CancellationToken) -> [(&'static str, JoinHandle<()>); 6] {
-        let (dispatcher, timeout, liveness_stop) =
-            (self.dispatcher.clone(), self.agent_timeout, term.clone());
+        let (dispatcher, liveness_stop) = (self.dispatcher.clone(), term.clone());
         let replication = self.dispatcher.clone().copy_images(term.clone());
         let (authority, keys_stop) = (self.ca.clone(), term.clone());
         let (hub, store) = (self.hub.clone(), self.control.store.clone());
@@ -66,10 +63,7 @@ impl LeaderLoops {
         let leader_state = self.control.leader_state.clone();
         [
             ("control loops", tokio::spawn(control::run(self.control.clone(), term.clone()))),
-            (
-                "dispatcher",
-                tokio::spawn(async move { dispatcher.lead(timeout, liveness_stop).await }),
-            ),
+            ("dispatcher", tokio::spawn(async move { dispatcher.lead(liveness_stop).await })),
             ("event delivery", tokio::spawn(events::deliver(hub, store, term.clone()))),
             (
                 "CA maintenance",

@@ -27,6 +27,7 @@ pub mod peers;
 pub mod proof;
 pub mod propose;
 pub mod raft_members;
+pub mod settings;
 pub mod store;
 pub mod streams;
 #[cfg(any(test, feature = "testing"))]

@@ -53,8 +53,6 @@ pub struct ApiTls {
     pub vault: Arc<Vault>,
     /// The node's name.
     pub name: String,
-    /// The hosts whose ACME certificates it serves too.
-    pub acme_hosts: Vec<String>,
     pub cached: Mutex<Option<CachedTlsConfig>>,
 }
 
@@ -74,7 +72,8 @@ impl ApiTls {
             Some((version, self.vault.open(state, HTTPS_CA_SECRET), state.settings.cluster_address))
         })?;
         let names = names_of(&self.name, api_addresses(cluster_address));
-        let ordered = self.acme_hosts.iter().filter_map(|host| {
+        let acme_hosts = self.store.read(|state| self.store.settings(state).acme_hosts());
+        let ordered = acme_hosts.iter().filter_map(|host| {
             let pem =
                 self.store.read(|state| self.vault.open(state, &acme_certificate_secret(host)));
             Some((host.clone(), pem.ok()??))

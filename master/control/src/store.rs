@@ -3,14 +3,16 @@
 use crate::clock::{ClusterClock, WallClock};
 use crate::key_watchers::KeyWatchers;
 use crate::key_watchers::Watched;
+use crate::settings::{OwnSettings, Settings};
 use bramble_core::changes::Changes;
 use bramble_core::command::KeyError;
 use bramble_core::event::Event;
 use bramble_core::kv::KeyFilter;
 use bramble_core::model::{KeyChange, SpaceId, State, Time};
+use bramble_protocol::settings::Setting;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{broadcast, watch};
 
@@ -45,6 +47,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// The replicated state. All modules read it, but only `consensus` writes it.
 pub struct Store {
     state: RwLock<State>,
+    own_settings: OnceLock<OwnSettings>,
     clock: Arc<ClusterClock>,
     index: watch::Sender<u64>,
     notified_index: AtomicU64,
@@ -61,6 +64,20 @@ impl Store {
         Self::with_wall_clock(state, WallClock::default())
     }
 
+    /// Gives the store this master's configuration. Only the first call has an effect.
+    pub fn configure(&self, own: OwnSettings) {
+        self.own_settings.get_or_init(|| own);
+    }
+
+    pub fn settings<'a>(&'a self, state: &'a State) -> Settings<'a> {
+        Settings { own: self.own_settings.get(), cluster: &state.settings }
+    }
+
+    /// Returns the current value of a setting. Inside [`Store::read`], use [`Store::settings`].
+    pub fn setting<T: Default>(&self, setting: Setting<T>) -> T {
+        self.read(|state| self.settings(state).get(setting))
+    }
+
     /// Like [`Store::new`], but with a custom wall clock.
     pub fn with_wall_clock(state: State, wall: WallClock) -> Self {
         let index = watch::Sender::new(state.applied_index);
@@ -70,6 +87,7 @@ impl Store {
             applied: watch::Sender::new(state.applied_index),
             keys: KeyWatchers::default(),
             state: RwLock::new(state),
+            own_settings: OnceLock::new(),
             index,
             cluster: watch::Sender::default(),
             subscriptions: Mutex::default(),

@@ -2,11 +2,13 @@
 //! that chat and alerting services accept.
 
 use crate::store::Store;
+use crate::vault::Vault;
 use bramble_core::alerts::{Alert, AlertKind, AlertSubject, WebhookDelay};
 use bramble_net::{Trust, http_client};
 use bramble_protocol::native::AlertView;
+use bramble_protocol::settings::WEBHOOK;
 use bramble_storage::Timer;
-use reqwest::{Client, StatusCode};
+use reqwest::StatusCode;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +28,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 const TEXT_UNITS_MAX: usize = 2000;
 
 pub struct Webhook {
-    pub url: String,
+    pub vault: Arc<Vault>,
     pub store: Arc<Store>,
 }
 
@@ -67,21 +69,43 @@ impl Deliveries {
 }
 
 impl Webhook {
-    /// Delivers each alert once. A new leader delivers the active alerts again.
-    pub async fn run<F: Future<Output = Option<Vec<Alert>>>>(self, alerts: impl Fn() -> F) {
-        let client = match http_client(Trust::System).timeout(REQUEST_TIMEOUT).build() {
-            Ok(client) => client,
-            Err(error) => {
-                return tracing::error!(%error, "failed to create HTTP client for the webhook");
+    fn url(&self) -> Option<String> {
+        self.store.read(|state| {
+            let settings = self.store.settings(state);
+            if settings.is_own(&WEBHOOK) {
+                return settings.get(WEBHOOK);
             }
-        };
-        let mut deliveries = Deliveries::default();
+            state.settings.masters.get(WEBHOOK.name)?;
+            let secret = self.vault.open(state, &WEBHOOK.secret_name()).ok()??;
+            String::from_utf8(secret.expose().to_vec()).ok()
+        })
+    }
+
+    /// Delivers each alert once. A new leader or a new URL delivers the active alerts again.
+    pub async fn run<F: Future<Output = Option<Vec<Alert>>>>(self, alerts: impl Fn() -> F) {
+        let mut changes = self.store.watch();
         loop {
+            match self.url() {
+                Some(url) => self.deliver(&url, &alerts).await,
+                None if changes.changed().await.is_err() => return,
+                None => {}
+            }
+        }
+    }
+
+    /// Returns when the URL has changed.
+    async fn deliver<F: Future<Output = Option<Vec<Alert>>>>(
+        &self,
+        url: &str,
+        alerts: impl Fn() -> F,
+    ) {
+        let mut deliveries = Deliveries::default();
+        while self.url().as_deref() == Some(url) {
             let mut due = deliveries.due(alerts().await.unwrap_or_default(), Instant::now());
             // The remaining alerts follow in the next passes.
             let (text, count) = join_lines(due.iter().map(format_alert));
             due.truncate(count);
-            if due.is_empty() || self.post(&client, text, &due).await {
+            if due.is_empty() || self.post(url, text, &due).await {
                 deliveries.record(due);
                 sleep(POLL_INTERVAL).await;
             } else {
@@ -91,14 +115,23 @@ impl Webhook {
     }
 
     /// Returns `false` if the request should be retried.
-    async fn post(&self, client: &Client, text: String, due: &[Alert]) -> bool {
+    async fn post(&self, url: &str, text: String, due: &[Alert]) -> bool {
         let cluster =
             self.store.read(|state| state.cluster.as_ref().map(|record| record.id.clone()));
         let problems = due.iter().cloned().map(AlertView::from).collect();
         let payload = WebhookPayload { content: &text.clone(), text, cluster, problems };
         let Ok(body) = serde_json::to_vec(&payload) else { return true };
-        let request = client.post(&self.url).header("Content-Type", "application/json").body(body);
-        match request.send().await.and_then(reqwest::Response::error_for_status) {
+        let sending = async {
+            let client = http_client(Trust::System).timeout(REQUEST_TIMEOUT).build()?;
+            client
+                .post(url)
+                .header("Content-Type", "application/json")
+                .body(body)
+                .send()
+                .await?
+                .error_for_status()
+        };
+        match sending.await {
             Ok(_) => true,
             Err(error) => {
                 let retry = error.status().is_none_or(is_retryable);

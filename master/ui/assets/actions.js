@@ -13,7 +13,7 @@ function fill(template, values) {
   if (template && typeof template === 'object') {
     return Object.fromEntries(Object.entries(template).map(([key, value]) => [fill(key, values), fill(value, values)]));
   }
-  const [, kind, name] = /^\{([+?]?)(\w+)\}$/.exec(template) ?? [];
+  const [, kind, name] = /^\{([+?]?)([\w-]+)\}$/.exec(template) ?? [];
   if (!name) return template;
   const text = String(values.get(name) ?? '');
   if (kind === '?') return text !== '';

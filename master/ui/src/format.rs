@@ -1,9 +1,9 @@
 //! Formats amounts and names.
 
 use bramble_core::model::{App, InstanceId};
+use bramble_core::units;
 use maud::Markup;
 
-const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
 /// The number of characters of an instance's UUID that identify it, as in `bramble logs`.
 const INSTANCE_CHARS: usize = 6;
 
@@ -29,13 +29,12 @@ pub fn exact_cores(milli: u64) -> String {
 
 /// Returns the size in bytes and the name of the unit that suits an amount.
 pub fn unit_of(bytes: u64) -> (f64, &'static str) {
-    let index = (bytes.max(1).ilog2() as usize / 10).min(UNITS.len() - 1);
-    ((1u64 << (10 * index)) as f64, UNITS[index])
+    let (unit, name) = units::size_unit(bytes);
+    (unit as f64, name)
 }
 
 pub fn size(bytes: u64) -> String {
-    let (unit, name) = unit_of(bytes);
-    format!("{}\u{a0}{name}", number(bytes as f64 / unit))
+    units::format_size(bytes).replace(' ', "\u{a0}")
 }
 
 /// Formats a part of `total`, without its unit if that is the unit of the total.

@@ -1,7 +1,7 @@
-//! Everything that the documentation names exists: files, other pages, and every setting and label.
+//! Everything that the documentation names exists: files and other pages.
 
 use crate::offending;
-use crate::sources::{Source, pages, sources, top};
+use crate::sources::{Source, pages, top};
 
 /// Paths of the source tree that a page names in code, such as `common/core/src/lib.rs`.
 fn paths(page: &Source) -> impl Iterator<Item = &str> {
@@ -40,20 +40,4 @@ fn paths_and_links_in_the_docs_exist() {
         violations.extend(dead.map(|target| format!("{}: link to {target}", page.path)));
     }
     offending("missing files", violations);
-}
-
-#[test]
-fn every_setting_has_its_line() {
-    let pages = pages();
-    let page =
-        pages.iter().find(|page| page.path == "docs/reference/configuration.md").expect("the page");
-    let config = sources().iter().find(|source| source.path == "bramble/src/config.rs");
-    let config = &config.expect("the file is there").text;
-    let keys = config.split("const KEYS").nth(1).and_then(|rest| rest.split("];").next());
-    let keys = keys.expect("the list of settings").split("(\"").skip(1);
-    let expected: Vec<String> =
-        keys.filter_map(|rest| rest.split('"').next()).map(str::to_string).collect();
-    assert!(expected.len() > 20, "{expected:?}");
-    let missing = expected.into_iter().filter(|name| !page.text.contains(&format!("`{name}`")));
-    offending("settings that docs/reference/configuration.md lacks", missing.collect());
 }

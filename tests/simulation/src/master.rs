@@ -37,10 +37,10 @@ use tokio_util::sync::CancellationToken;
 /// Entries between snapshots. Low, so that a lagging master receives a snapshot.
 const SNAPSHOT_EVERY: u64 = 60;
 /// How long a voter may be silent before another master replaces it. Longer than any fault.
-const VOTER_GRACE: Duration = Duration::from_secs(60);
+const VOTER_GRACE: &str = "60s";
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// Longest time that an agent may have no session.
-const AGENT_TIMEOUT: Duration = Duration::from_secs(2);
+const AGENT_TIMEOUT: &str = "2s";
 
 /// The state that survives a master crash.
 #[derive(Clone)]
@@ -148,6 +148,12 @@ impl MasterNode {
         if bootstraps {
             consensus.bootstrap().await.expect("bootstrapping an empty log succeeds");
         }
+        let own = [
+            ("voter-grace", VOTER_GRACE),
+            ("agent-timeout", AGENT_TIMEOUT),
+            ("update-grace", "0s"),
+        ];
+        store.configure(own.map(|(name, value)| (name, value.into())).into());
         let propose: Arc<dyn Propose> = consensus.clone();
         let statuses = planted::statuses(planted, &propose);
         let leader_state =
@@ -184,9 +190,6 @@ impl MasterNode {
             node_id: self.id,
             membership: Arc::new(Members(consensus.clone())),
             contacts: heartbeats.clone(),
-            voter_grace: VOTER_GRACE,
-            update_grace: Duration::ZERO,
-            rebalance: true,
         };
         tokio::spawn(send_heartbeats(port.clone(), masters.len()));
         tokio::spawn(run_leader_loops(consensus.clone(), control, dispatcher.clone()));
@@ -273,7 +276,7 @@ async fn run_leader_loops(
         let term = CancellationToken::new();
         let loops = tokio::spawn(control::run(control.clone(), term.clone()));
         let (watch, cancelled) = (dispatcher.clone(), term.clone());
-        let watch = tokio::spawn(async move { watch.lead(AGENT_TIMEOUT, cancelled).await });
+        let watch = tokio::spawn(async move { watch.lead(cancelled).await });
         // A later term means that this master lost leadership, at least briefly.
         if leadership
             .wait_for(|current| !current.is_leader || current.term != leader_term)

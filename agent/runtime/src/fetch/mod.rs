@@ -12,7 +12,7 @@ mod staging;
 
 use bramble_core::model::Fetch;
 use bramble_oci::extract::{self, ArchiveFormat, ExtractError, Source as Disposition};
-use bramble_protocol::setting::how_to_allow;
+use bramble_protocol::settings::how_to_allow;
 use cache::Cache;
 use http::HttpError;
 use source::{Source, SourceError};

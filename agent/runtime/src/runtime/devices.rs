@@ -3,7 +3,7 @@
 use super::error::ConfigError;
 use super::launch::{Launch, LaunchDevice};
 use bramble_core::docker::{HostDevice, Parameters};
-use bramble_protocol::setting::how_to_allow;
+use bramble_protocol::settings::how_to_allow;
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};

@@ -4,7 +4,7 @@ use super::cgroup::CgroupError;
 use super::seccomp::SeccompProfileError;
 use bramble_core::docker::ParameterError;
 use bramble_protocol::codec::CodecError;
-use bramble_protocol::setting::how_to_allow;
+use bramble_protocol::settings::how_to_allow;
 use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;

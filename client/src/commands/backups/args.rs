@@ -45,7 +45,7 @@ pub struct RepositoryArgs {
     #[arg(long, value_name = "IMAGE")]
     restic_image: Option<String>,
     /// Memory limit of restic in MiB [default: 256]
-    #[arg(long, value_name = "MIB")]
+    #[arg(long, value_name = "SIZE", value_parser = crate::commands::args::mebibytes)]
     restic_memory: Option<u32>,
 }
 

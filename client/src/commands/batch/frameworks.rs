@@ -72,10 +72,10 @@ struct Settings {
     #[arg(long, value_parser = amount)]
     cpus: Option<f64>,
     /// Maximum memory that the role's tasks may reserve
-    #[arg(long, value_name = "MIB", value_parser = amount)]
+    #[arg(long, value_name = "SIZE", value_parser = size_mib)]
     mem: Option<f64>,
     /// Maximum disk space that the role's tasks may reserve
-    #[arg(long, value_name = "MIB", value_parser = amount)]
+    #[arg(long, value_name = "SIZE", value_parser = size_mib)]
     disk: Option<f64>,
     /// Maximum number of GPUs that the role's tasks may reserve
     #[arg(long)]
@@ -83,6 +83,10 @@ struct Settings {
     /// Mount a host path in the role's framework tasks that have no image (repeatable; replaces the list)
     #[arg(long = "mount", value_name = "PATH[:ro]")]
     mounts: Vec<String>,
+}
+
+fn size_mib(text: &str) -> Result<f64, &'static str> {
+    amount(text).or_else(|_| crate::commands::args::mebibytes(text).map(f64::from))
 }
 
 fn amount(text: &str) -> Result<f64, &'static str> {

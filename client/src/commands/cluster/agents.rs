@@ -5,9 +5,12 @@ use crate::api::{ApiResponse, Client};
 use crate::commands::args::GlobalArgs;
 use crate::table::Table;
 use anyhow::{Result, bail};
+use bramble_core::model::BYTES_PER_MIB;
+use bramble_core::units::format_size;
 use bramble_protocol::native::{AgentPatch, AgentView};
 use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
+use std::io::{IsTerminal, stdout};
 
 #[derive(Args, Debug)]
 pub struct AgentsArgs {
@@ -116,18 +119,22 @@ async fn devices(client: &Client, global: &GlobalArgs, agent: Option<String>) ->
 
 fn show(global: &GlobalArgs, response: ApiResponse<Vec<AgentView>>) -> Result<u8> {
     let Some(agents) = global.print_or_parse(response)? else { return Ok(0) };
-    table(&agents).print()?;
+    table(&agents, stdout().is_terminal()).print()?;
     Ok(0)
 }
 
-fn table(agents: &[AgentView]) -> Table {
+fn table(agents: &[AgentView], has_units: bool) -> Table {
+    let size = |mib: f64| format_size((mib * BYTES_PER_MIB as f64) as u64);
+    let sizes = |part, total| {
+        if has_units { format!("{} / {}", size(part), size(total)) } else { used(part, total) }
+    };
     let headers = [
         "AGENT",
         "ID",
         "STATE",
         "CPUS",
-        "MEM MIB",
-        "DISK MIB",
+        if has_units { "MEMORY" } else { "MEM MIB" },
+        if has_units { "DISK" } else { "DISK MIB" },
         "TASKS",
         "ROLES",
         "TEMP",
@@ -142,8 +149,8 @@ fn table(agents: &[AgentView]) -> Table {
             agent.id.chars().take(ID_CHARS).collect(),
             state(agent),
             used(agent.used.cpus, agent.total.cpus),
-            used(agent.used.mem, agent.total.mem),
-            used(agent.used.disk, agent.total.disk),
+            sizes(agent.used.mem, agent.total.mem),
+            sizes(agent.used.disk, agent.total.disk),
             agent.tasks.to_string(),
             agent.roles.join(","),
             temperature(agent),
@@ -218,7 +225,7 @@ mod tests {
             let drain = drain.map(str::to_string);
             assert_eq!(state(&AgentView { connected, drain, ..agent.clone() }), expected);
         }
-        let text = table(&[agent]).render();
+        let text = table(&[agent], false).render();
         let row = text.lines().nth(1).expect("a row");
         let cells: Vec<&str> = row.split_whitespace().collect();
         let expected_cells = ["0.1/4", "0/1000", "0/0", "1", "gpu", "61C", "a=1", "rack=r1"];

@@ -2,6 +2,7 @@
 
 use crate::api::{ApiResponse, Client, ClientError};
 use crate::commands::args::GlobalArgs;
+use crate::commands::args::seconds;
 use crate::commands::wait::POLL_INTERVAL_MS;
 use crate::output::{print, print_json};
 use crate::table::Table;
@@ -26,8 +27,8 @@ pub struct DrainArgs {
     /// Wait until no tasks remain. On timeout, list the remaining tasks and exit with 4
     #[arg(long)]
     wait: bool,
-    /// Maximum time to wait, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 300, requires = "wait")]
+    /// Maximum time to wait
+    #[arg(long, value_name = "DURATION", value_parser = seconds::<u64>, default_value_t = 300, requires = "wait")]
     timeout: u64,
 }
 

@@ -30,6 +30,12 @@ pub struct SettingsArgs {
     force: bool,
 }
 
+pub fn long_help() -> String {
+    let settings = bramble_protocol::settings::of_cluster()
+        .map(|setting| format!("\n\n{}: {}", setting.name, setting.help()));
+    "Show or change cluster-wide settings\n\nThe value `default` removes a setting. A value in a node's own configuration wins.".to_string() + &String::from_iter(settings)
+}
+
 fn assignment(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) =
         text.split_once('=').ok_or("expected NAME=VALUE, for example dropout-tolerance=30s")?;
@@ -165,6 +171,9 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SettingsArgs) -> Re
     }
     if let Some(node) = node.filter(|_| allows == [None; 2]) {
         report_overrides(client, node, &response.json).await;
+    }
+    for warning in response.warnings() {
+        note!("note: {warning}");
     }
     if global.json {
         return crate::output::print_json(&response.json).map(|()| 0);

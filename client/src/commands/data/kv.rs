@@ -2,6 +2,7 @@
 
 use crate::api::{ApiResult, Client, full_body, with_retries};
 use crate::commands::args::GlobalArgs;
+use crate::commands::args::seconds;
 use crate::output::{escape_line, note, print, write};
 use crate::table::{Table, size};
 use anyhow::{Context, Result, anyhow, bail};
@@ -44,7 +45,7 @@ enum KvCommand {
         #[arg(allow_negative_numbers = true)]
         value: String,
         /// Delete the key after this many seconds
-        #[arg(long, value_name = "SECONDS")]
+        #[arg(long, value_name = "DURATION", value_parser = seconds::<u32>)]
         ttl: Option<u32>,
         /// Fail unless the key has this value
         #[arg(long, value_name = "VALUE")]

@@ -2,6 +2,7 @@
 
 use super::compose_run::{self, RunArgs};
 use super::project::{DeployOptions, SourceArgs};
+use crate::commands::args::seconds;
 use crate::commands::workloads::logs::LogOptions;
 use crate::commands::workloads::{cp, exec, ps};
 use crate::output::note;
@@ -111,7 +112,7 @@ pub(super) struct Services {
 #[derive(Args, Debug)]
 pub(super) struct Stopping {
     /// Accepted for compatibility with Docker; set `stop_grace_period` instead
-    #[arg(short, long, value_name = "SECONDS")]
+    #[arg(short, long, value_name = "DURATION", value_parser = seconds::<u32>)]
     timeout: Option<u32>,
     #[command(flatten)]
     pub(super) services: Services,
@@ -136,8 +137,8 @@ pub(super) struct UpArgs {
     /// Like --detach, but wait until the services are healthy
     #[arg(long)]
     pub(super) wait: bool,
-    /// Maximum time to wait, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    /// Maximum time to wait
+    #[arg(long, value_name = "DURATION", value_parser = seconds::<u64>, default_value_t = 300)]
     pub(super) wait_timeout: u64,
     /// Restart the services even if they have not changed
     #[arg(long)]

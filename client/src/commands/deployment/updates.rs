@@ -3,6 +3,7 @@
 use crate::api::Client;
 use crate::api::marathon::{App, DeploymentResult};
 use crate::commands::args::GlobalArgs;
+use crate::commands::args::seconds;
 use crate::commands::wait::{self, Until, WaitArgs};
 use crate::commands::workloads::{exec, names};
 use crate::output::{note, print, print_json};
@@ -33,8 +34,8 @@ pub struct UpdateArgs {
     /// Override a deployment in progress
     #[arg(long)]
     force: bool,
-    /// Maximum time for each app to become healthy, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    /// Maximum time for each app to become healthy
+    #[arg(long, value_name = "DURATION", value_parser = seconds::<u64>, default_value_t = 300)]
     timeout: u64,
 }
 

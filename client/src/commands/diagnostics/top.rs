@@ -22,8 +22,8 @@ const APPS_SHOWN: usize = 30;
 #[derive(Args, Clone, Debug)]
 pub struct TopArgs {
     /// Refresh interval in seconds
-    #[arg(short, long, value_name = "SECONDS", default_value_t = 2,
-        value_parser = clap::value_parser!(u64).range(1..=3600))]
+    #[arg(short, long, value_name = "DURATION", default_value_t = 2,
+        value_parser = delay)]
     delay: u64,
     /// Print once and exit (the default without a terminal)
     #[arg(long)]
@@ -38,6 +38,11 @@ struct AppRow {
     memory: u64,
     requests: f64,
     errors: f64,
+}
+
+fn delay(text: &str) -> Result<u64, &'static str> {
+    let seconds = crate::commands::args::seconds(text)?;
+    (1..=3600).contains(&seconds).then_some(seconds).ok_or("expected a duration from 1s to 1h")
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: TopArgs) -> Result<u8> {

@@ -6,6 +6,7 @@ use super::node::{NodeUpdate, Stage};
 use super::requests::{POLL_INTERVAL, RETRY_TIMEOUT, read, retry, with_timeout};
 use crate::api::{Client, EXIT_REFUSED};
 use crate::commands::args::GlobalArgs;
+use crate::commands::args::seconds;
 use crate::commands::terminal::confirm;
 use crate::output::{note, print_best_effort, print_json};
 use crate::platform::ignore_hangup;
@@ -28,11 +29,11 @@ pub struct UpdateArgs {
     /// Update only this node (repeatable)
     #[arg(long = "node", value_name = "NAME")]
     nodes: Vec<String>,
-    /// Maximum time for a node to come back after rebooting, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    /// Maximum time for a node to come back after rebooting
+    #[arg(long, value_name = "DURATION", value_parser = seconds::<u64>, default_value_t = 300)]
     timeout: u64,
-    /// Maximum time to drain a node, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    /// Maximum time to drain a node
+    #[arg(long, value_name = "DURATION", value_parser = seconds::<u64>, default_value_t = 300)]
     drain_timeout: u64,
     /// Install an older version without asking
     #[arg(long)]

@@ -4,6 +4,7 @@ use crate::api::{Client, with_retries};
 use crate::output::{Stream, note, write_to};
 use anyhow::{Context, Result};
 use bramble_core::model::Time;
+use bramble_core::units::parse_duration;
 use bramble_protocol::lines::LinePrefixer;
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
@@ -90,23 +91,11 @@ fn parse_since(text: &str, now: Time) -> Result<Time, String> {
         .into_iter()
         .find_map(|suffix| timestamp::parse(&format!("{text}{suffix}")));
     let unix = text.parse::<u32>().ok().map(|seconds| Time(u64::from(seconds) * 1000));
-    let relative = duration_ms(text).map(|ms| Time(now.0.saturating_sub(ms)));
+    let relative = parse_duration(text)
+        .and_then(|ago| Some(Time(now.0.saturating_sub(ago.as_millis().try_into().ok()?))));
     absolute.or(unix).or(relative).ok_or_else(|| {
         "expected a duration such as 10m or 1h30m, or a timestamp such as 2026-01-02T15:04:05Z"
             .into()
-    })
-}
-
-/// Parses a sequence of integers with the units `s`, `m`, `h` and `d`.
-fn duration_ms(text: &str) -> Option<u64> {
-    const UNITS: [(char, u64); 4] =
-        [('s', 1000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
-    let mut parts = text.split_inclusive(char::is_alphabetic).peekable();
-    parts.peek()?;
-    parts.try_fold(0u64, |total, part| {
-        let (number, unit_ms) =
-            UNITS.iter().find_map(|(unit, ms)| Some((part.strip_suffix(*unit)?, ms)))?;
-        total.checked_add(number.parse::<u64>().ok()?.checked_mul(*unit_ms)?)
     })
 }
 

@@ -126,6 +126,7 @@ fn restored_settings(
         cluster_address: current.cluster_address.or(saved.cluster_address),
         trusted_proxies: with_proxies.trusted_proxies.clone(),
         all_nodes: merge(current.all_nodes, saved.all_nodes),
+        masters: saved.masters.clone().into_iter().chain(current.masters.clone()).collect(),
         nodes,
     }
 }

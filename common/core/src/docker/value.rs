@@ -116,25 +116,10 @@ pub(super) fn ulimit(text: &str) -> Option<Ulimit> {
     (soft <= hard).then_some(Ulimit { kind, soft, hard })
 }
 
-/// Parses a size in Docker's units, such as `64m`, `1.5g`, `512KiB`, `100` or `100b`.
-pub fn bytes(text: &str) -> Option<u64> {
-    let lower = text.to_ascii_lowercase();
-    let lower = lower.strip_suffix('b').unwrap_or(&lower);
-    let lower = lower.strip_suffix('i').unwrap_or(lower);
-    let units = [('k', 10), ('m', 20), ('g', 30), ('t', 40), ('p', 50)];
-    let unit = units.iter().find_map(|(unit, shift)| Some((lower.strip_suffix(*unit)?, *shift)));
-    let (number, shift) = unit.unwrap_or((lower, 0));
-    let (integer, fraction) = number.trim_end().split_once('.').unwrap_or((number.trim_end(), "0"));
-    let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    if !digits(integer) || !digits(fraction) {
-        return None;
-    }
-    // Further digits amount to about a byte at most.
-    let fraction = &fraction[..fraction.len().min(15)];
-    let scale = 10u128.pow(u32::try_from(fraction.len()).ok()?);
-    let fraction = (fraction.parse::<u128>().ok()? << shift) / scale;
-    let integer = integer.parse::<u64>().ok()?.checked_mul(1 << shift)?;
-    integer.checked_add(u64::try_from(fraction).ok()?)
+/// Parses a size. As in earlier releases, a decimal point needs a digit on both sides.
+pub(super) fn bytes(text: &str) -> Option<u64> {
+    let is_complete = text.split('.').all(|part| part.starts_with(|c: char| c.is_ascii_digit()));
+    crate::units::parse_size(text).filter(|_| is_complete)
 }
 
 pub(super) fn volume(text: &str) -> Option<(String, String, bool)> {

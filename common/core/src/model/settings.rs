@@ -38,6 +38,9 @@ pub struct ClusterSettings {
     /// The exceptions to `all_nodes`, by node name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub nodes: BTreeMap<String, NodeSettings>,
+    /// The settings that only masters read, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub masters: BTreeMap<String, String>,
 }
 
 /// The settings of a node that the cluster can set. A value in the node's own configuration wins.

@@ -7,6 +7,7 @@ use crate::transport::reply::{self, Reply};
 use bramble_core::model::NodeRole;
 use bramble_core::state_machine::{SERVICE_PORT_BEGIN, SERVICE_PORT_END};
 use bramble_protocol::rest::system::{self as rest, LeaderJson, System};
+use bramble_protocol::settings::DEFAULT_NETWORK_NAME;
 use http::StatusCode;
 use serde_json::json;
 
@@ -67,13 +68,14 @@ pub(crate) fn info(call: &RequestContext) -> Result<Reply, ApiError> {
         let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent).count();
         (state.cluster.as_ref().map(|cluster| cluster.id.clone()), masters as u32)
     });
+    let default_network_name = shared.api.store.setting(DEFAULT_NETWORK_NAME);
     let system = System {
         build: env!("CARGO_PKG_VERSION"),
         elected,
         leader: elected.then_some(address.as_str()),
         framework_id: cluster.as_deref(),
         hostname: &shared.hostname,
-        default_network_name: shared.default_network_name.as_deref(),
+        default_network_name: default_network_name.as_deref(),
         allow_origins: &shared.allow_origins,
         http_port: shared.port,
         service_ports: (SERVICE_PORT_BEGIN, SERVICE_PORT_END),

@@ -1,6 +1,5 @@
 //! Reports and tests the tunnels between nodes, using the status in each agent's offer.
 
-use super::network_settings::transport_name;
 use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
@@ -15,6 +14,7 @@ use bramble_core::model::{
 use bramble_core::scheduler::Reason;
 use bramble_core::services::{ClusterNetwork, cluster_network};
 use bramble_protocol::native::{TunnelNode, TunnelProblem, TunnelProblemKind, Tunnels};
+use bramble_protocol::settings::transport_name;
 use http::StatusCode;
 use std::collections::BTreeMap;
 use std::time::Duration;

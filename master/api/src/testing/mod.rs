@@ -124,7 +124,6 @@ impl Node {
             open_to_external: false,
             local_access: super::LocalAccess { owner: None, tasks: "/none".into(), own_pid: None },
             hostname: setup.name.unwrap_or("node1").into(),
-            default_network_name: None,
             allow_origins: setup.allow_origins,
             artifacts: setup
                 .artifact_store

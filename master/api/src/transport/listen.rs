@@ -488,7 +488,6 @@ mod tests {
             open_to_external: false,
             local_access: LocalAccess { owner: None, tasks: "/none".into(), own_pid: None },
             hostname: "node".into(),
-            default_network_name: None,
             allow_origins: Vec::new(),
             artifacts: None,
             settings: serde_json::Value::Null,

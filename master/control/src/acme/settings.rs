@@ -1,11 +1,18 @@
 //! The `acme` settings of a master.
 
+use crate::settings::Settings;
+use bramble_protocol::settings::{
+    ACME, ACME_AUTHORITY, ACME_DNS, ACME_DNS_SERVERS, ACME_DNS_TIMEOUT, ACME_HOSTS, ACME_MAIL,
+    InvalidSetting,
+};
 use rustls::pki_types::ServerName;
+use std::io::Read;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
 const CLOUDFLARE_API: &str = "https://api.cloudflare.com/client/v4";
+const CA_BYTES_MAX: u64 = 4 << 20;
 const DNS_PORT: u16 = 53;
 
 /// The configured ACME server.
@@ -39,6 +46,63 @@ pub enum DnsProvider {
     /// The URL of the API.
     Cloudflare(String),
     Job(String),
+}
+
+impl AcmeServer {
+    /// Returns `None` unless `acme` is set.
+    ///
+    /// # Errors
+    /// A value is invalid, or does not fit the others.
+    pub fn of(settings: Settings<'_>) -> Result<Option<Self>, InvalidSetting> {
+        let servers = settings.get(ACME_DNS_SERVERS).into_iter().map(|server| {
+            dns_server(&server).ok_or_else(|| {
+                ACME_DNS_SERVERS.invalid(format!("{server:?}: expected HOST or HOST:PORT"))
+            })
+        });
+        // The value is not repeated, because it may be a token that belongs in the secret.
+        let dns = settings.get(ACME_DNS).map(|provider| {
+            Ok(DnsChallenge {
+                provider: provider.parse().map_err(|rule: &str| ACME_DNS.invalid(rule))?,
+                servers: servers.collect::<Result<_, _>>()?,
+                timeout: settings.get(ACME_DNS_TIMEOUT),
+            })
+        });
+        let dns = dns.transpose()?;
+        let hosts = settings.get(ACME_HOSTS);
+        for host in &hosts {
+            let needs_dns = (host.starts_with('*') && dns.is_none())
+                .then_some("a wildcard requires acme-dns to be set");
+            if let Some(rule) = host_error(host).or(needs_dns) {
+                return Err(ACME_HOSTS.invalid(format!("{host:?}: {rule}")));
+            }
+        }
+        Ok(settings.get(ACME).map(|directory| Self {
+            directory,
+            email: settings.get(ACME_MAIL),
+            ca_file: settings.get(ACME_AUTHORITY),
+            hosts,
+            dns,
+        }))
+    }
+
+    /// Checks new settings, including the file that they name.
+    ///
+    /// # Errors
+    /// As [`AcmeServer::of`], or the file has no certificate.
+    pub fn check(settings: Settings<'_>) -> Result<(), InvalidSetting> {
+        Self::of(settings)?;
+        let Some(path) = settings.get(ACME_AUTHORITY) else { return Ok(()) };
+        let mut text = String::new();
+        let result = std::fs::File::open(&path)
+            .and_then(|file| file.take(CA_BYTES_MAX).read_to_string(&mut text));
+        result.map_err(|error| {
+            ACME_AUTHORITY.invalid(format!("failed to read {}: {error}", path.display()))
+        })?;
+        let found = bramble_net::certificate_of(&text).map(drop);
+        found.ok_or_else(|| {
+            ACME_AUTHORITY.invalid(format!("{} contains no PEM certificate", path.display()))
+        })
+    }
 }
 
 impl FromStr for DnsProvider {

@@ -5,6 +5,7 @@ use super::Control;
 use crate::raft_members::Member;
 use bramble_core::autopilot::{self, Liveness, MasterStatus, RaftRole};
 use bramble_core::model::{NodeId, NodeRole};
+use bramble_protocol::settings::VOTER_GRACE;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -82,7 +83,7 @@ fn observe_masters(
         let eligible = caught_up && control.store.read(|state| state.holds_data_key(id));
         let liveness = match () {
             () if *id == control.node_id => Liveness::Ready,
-            () if since_contact >= control.voter_grace => Liveness::Gone,
+            () if since_contact >= control.store.setting(VOTER_GRACE) => Liveness::Gone,
             () if since_contact < SUSPECT_AFTER
                 && eligible
                 && control.contacts.last_contact(id).is_some() =>

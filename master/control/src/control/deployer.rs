@@ -8,6 +8,7 @@ use bramble_core::command::Command;
 use bramble_core::deploy::{self, IdSource};
 use bramble_core::lease::{LEASE_MARGIN_MS, LEASE_MS};
 use bramble_core::model::{AgentId, AppId, Scope, State, Time};
+use bramble_protocol::settings::REBALANCE;
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -160,7 +161,7 @@ fn reconcile(
         commands.extend(deploy::expired(state, now));
         commands.extend(deploy::cancel_rebalance(state, now));
         let rebalanced = rebalancing.run(|| {
-            if control.rebalance && grace_remaining.is_zero() {
+            if control.store.settings(state).get(REBALANCE) && grace_remaining.is_zero() {
                 commands.extend(deploy::rebalance(state, now));
             }
             deploy::next_rebalance(state, now).map(|at| at.since_ms(now).max(1))

@@ -4,6 +4,7 @@ use super::Control;
 use bramble_core::command::Command;
 use bramble_core::level::LEVEL;
 use bramble_core::model::{NodeId, NodeRole, State};
+use bramble_protocol::settings::UPDATE_GRACE;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -23,7 +24,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             since = None;
             Instant::now()
         };
-        if all_support && since.elapsed() >= control.update_grace {
+        if all_support && since.elapsed() >= control.store.setting(UPDATE_GRACE) {
             match control.propose.propose(Command::RaiseLevel { level: LEVEL }).await {
                 Ok(_) => tracing::info!(level = LEVEL, "cluster feature level raised"),
                 Err(error) => {

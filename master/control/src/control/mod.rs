@@ -45,17 +45,10 @@ pub struct Control {
     pub streams: Arc<dyn OpenStream>,
     pub vault: Arc<Vault>,
     pub backup: BackupSource,
-    /// Whether to rebalance tasks onto recently joined agents.
-    pub rebalance: bool,
     /// This master's id.
     pub node_id: NodeId,
     pub membership: Arc<dyn Membership>,
     pub contacts: Arc<dyn PeerContacts>,
-    /// How long a voter may be unreachable before another master replaces it.
-    pub voter_grace: Duration,
-    /// How long all masters must run a new version before the cluster enables its features. Until
-    /// then the update can be rolled back.
-    pub update_grace: Duration,
 }
 
 impl Control {

@@ -14,7 +14,7 @@ use bramble_protocol::{
 };
 use rustls::pki_types::pem;
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use tokio::sync::{Mutex, watch};
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
@@ -50,8 +50,6 @@ pub struct ServedCertificate {
 #[derive(Default)]
 pub struct Certificates {
     cache: Mutex<CertificateCache>,
-    /// The setting `acme-hosts`: hosts that have a certificate even without a route.
-    pub acme_hosts: OnceLock<Vec<String>>,
     /// The current certificates by host.
     current: watch::Sender<Arc<BTreeMap<String, ServedCertificate>>>,
 }
@@ -145,8 +143,8 @@ impl Certificates {
     ) -> Arc<BTreeMap<String, Secret>> {
         let (store, vault) = (&*dispatcher.store, &*dispatcher.vault);
         let mut cache = self.cache.lock().await;
-        let (date, acme_hosts) =
-            (store.date(), self.acme_hosts.get().map_or(&[][..], Vec::as_slice));
+        let date = store.date();
+        let acme_hosts = &store.read(|state| store.settings(state).acme_hosts());
         let sources = store.read(|state| Sources::of(table, acme_hosts, state, date));
         if cache.sources.as_ref() == Some(&sources) {
             return cache.current.clone();

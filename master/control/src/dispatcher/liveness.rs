@@ -12,6 +12,7 @@ use bramble_core::command::Command;
 use bramble_core::level;
 use bramble_core::model::{AgentId, NodeId};
 use bramble_protocol::heartbeat::Heartbeat;
+use bramble_protocol::settings::AGENT_TIMEOUT;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +59,7 @@ struct AgentLiveness {
 
 impl Dispatcher {
     /// Monitors the agents until `stop` is cancelled. Runs only on the leader.
-    pub(super) async fn monitor(self: Arc<Self>, timeout: Duration, stop: CancellationToken) {
+    pub(super) async fn monitor(self: Arc<Self>, stop: CancellationToken) {
         let mut sessions = self.changed.subscribe();
         let mut watched: BTreeMap<AgentId, AgentLiveness> = BTreeMap::new();
         let mut probes = JoinSet::new();
@@ -83,7 +84,10 @@ impl Dispatcher {
             let next_pass = now + now.elapsed() * PAUSE_FACTOR;
             self.record_dropouts(&mut dropouts, &watched).await;
             let tolerance_ms = self.store.read(|state| state.settings.dropout_tolerance_ms);
-            let timeout = timeout.max(Duration::from_millis(tolerance_ms.unwrap_or_default()));
+            let timeout = self
+                .store
+                .setting(AGENT_TIMEOUT)
+                .max(Duration::from_millis(tolerance_ms.unwrap_or_default()));
             let mut committed = true;
             for agent_id in overdue(&watched, timeout, now) {
                 committed &= self.set_reachable(&agent_id, false).await;

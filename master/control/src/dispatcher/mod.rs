@@ -191,9 +191,8 @@ impl Dispatcher {
         self
     }
 
-    /// Runs the leader's loops until `stop` is cancelled. `timeout` is how long an agent may be
-    /// without a session.
-    pub async fn lead(self: Arc<Self>, timeout: Duration, stop: CancellationToken) {
+    /// Runs the leader's loops until `stop` is cancelled.
+    pub async fn lead(self: Arc<Self>, stop: CancellationToken) {
         let (router, publisher) = (self.clone(), self.clone());
         let (router_stop, publisher_stop) = (stop.clone(), stop.clone());
         let mut loops = tokio::task::JoinSet::new();
@@ -207,7 +206,7 @@ impl Dispatcher {
             let publishing = async { _ = tokio::join!(publisher.publish_services(), trimming) };
             publisher_stop.run_until_cancelled(publishing).await
         });
-        self.clone().monitor(timeout, stop).await;
+        self.clone().monitor(stop).await;
         loops.join_all().await;
         self.facts.send_replace(None);
         self.services.clear();

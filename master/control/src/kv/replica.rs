@@ -12,6 +12,7 @@ use bramble_core::level;
 use bramble_core::model::{KeyChange, KeySpace, SpaceId};
 use bramble_net::{Link, consume_end, read_frame_within, write_frame};
 use bramble_protocol::kv::{KvData, KvQuery, KvRequest, KvResponse, KvResult};
+use bramble_protocol::settings::KV_WRITE_RATE;
 use parking_lot::Mutex;
 use quinn::{RecvStream, SendStream};
 use std::collections::BTreeMap;
@@ -33,8 +34,6 @@ pub struct Replica {
     propose: Arc<dyn Propose>,
     gate: Arc<dyn ReadGate>,
     leadership: watch::Receiver<Leadership>,
-    /// Writes per second and key space; 0 is unlimited.
-    write_rate: u32,
     throttles: Mutex<BTreeMap<SpaceId, Throttle>>,
 }
 
@@ -43,10 +42,9 @@ impl Replica {
         store: Arc<Store>,
         consensus: Arc<impl Propose + ReadGate>,
         leadership: watch::Receiver<Leadership>,
-        write_rate: u32,
     ) -> Self {
         let (propose, gate, throttles) = (consensus.clone(), consensus, Mutex::default());
-        Self { store, propose, gate, leadership, write_rate, throttles }
+        Self { store, propose, gate, leadership, throttles }
     }
 
     /// Serves the requests of another node until its link closes.
@@ -153,20 +151,20 @@ impl Replica {
     }
 
     fn admit(&self, space: &SpaceId, write: &KeyWrite) -> Result<(), KeyError> {
-        if self.write_rate == 0 {
+        let write_rate = self.store.setting(KV_WRITE_RATE);
+        if write_rate == 0 {
             return Ok(());
         }
         let mut throttles = self.throttles.lock();
         let throttle = throttles.entry(space.clone()).or_default();
         if !throttle.has_room(WRITE_BURST) {
             return Err(KeyErrorKind::Throttled.because(format!(
-                "key space {space} is limited to {} writes per second. Write less often, or raise \
-                 kv-write-rate on the masters",
-                self.write_rate
+                "key space {space} is limited to {write_rate} writes per second. Write less often, or raise \
+                 the setting kv-write-rate"
             )));
         }
         let bytes: usize = write.value_bytes().into_iter().sum();
-        throttle.charge(1 + bytes / WRITE_UNIT_BYTES, self.write_rate);
+        throttle.charge(1 + bytes / WRITE_UNIT_BYTES, write_rate);
         Ok(())
     }
 }

@@ -25,18 +25,13 @@ impl<'a> Table<'a> {
     }
 
     /// Adds a row. `key` identifies it across updates, and its first cell is its header.
-    pub fn row<const N: usize>(&mut self, key: &str, cells: [Markup; N]) {
+    pub fn row(&mut self, key: &str, cells: impl AsRef<[Markup]>) {
         self.row_with_class(key, None, cells);
     }
 
-    pub fn row_with_class<const N: usize>(
-        &mut self,
-        key: &str,
-        class: Option<&str>,
-        cells: [Markup; N],
-    ) {
+    pub fn row_with_class(&mut self, key: &str, class: Option<&str>, cells: impl AsRef<[Markup]>) {
         self.rows.push(html! { tr data-key=(key) class=[class] {
-            @for (index, (cell, label)) in cells.iter().zip(&self.labels).enumerate() {
+            @for (index, (cell, label)) in cells.as_ref().iter().zip(&self.labels).enumerate() {
                 @match (index, *label) {
                     (0, _) => th scope="row" { (cell) },
                     (_, "") => td.actions { (cell) },

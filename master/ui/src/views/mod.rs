@@ -17,6 +17,7 @@ pub mod node;
 pub mod nodes;
 pub mod overview;
 pub mod secrets;
+mod setting_tables;
 pub mod settings;
 pub mod system;
 pub mod terminal;

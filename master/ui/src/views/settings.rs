@@ -1,5 +1,6 @@
 //! The user's account, other users, the settings of nodes, the masters and backups.
 
+use super::setting_tables;
 use crate::components::{
     Action, Form, Header, Input, Select, Table, empty, menu, opener, part, section, template, time,
 };
@@ -21,7 +22,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
             (Header { title: t.settings(), ..Header::default() })
             @if let Some((name, _)) = request.user { (account(context, name)) }
             @if is_admin { (users(context)) }
-            @if is_admin { (node_settings(context)) }
+            @if is_admin { (setting_tables::cluster(context)) (setting_tables::nodes(context)) }
             (section(t.masters(), html! {},
                 part("/ui/part/masters", offline, empty(t.loading(), "", html! {}))))
             @if is_admin { (super::backups::view(context)) }
@@ -119,61 +120,6 @@ fn users(context: &Context<'_>) -> Markup {
             } @else { (table.finish(t)) }
         },
     )
-}
-
-/// Shows the cluster's values for all nodes and for each, with a dialog that changes them.
-fn node_settings(context: &Context<'_>) -> Markup {
-    const NAMES: [&str; 3] = ["allow-host-volumes", "allow-privileged", "api-port"];
-    let (t, settings) = (context.t, &context.state.settings);
-    let mut table = Table::new(&[t.node(), NAMES[0], NAMES[1], NAMES[2], ""]);
-    let mut names: Vec<&str> = context.state.nodes.values().map(|node| &*node.name).collect();
-    names.sort_unstable();
-    for name in [""].into_iter().chain(names) {
-        let own = if name.is_empty() {
-            settings.all_nodes
-        } else {
-            settings.nodes.get(name).copied().unwrap_or_default()
-        };
-        let values = [
-            own.allow_host_volumes.map(|on| on.to_string()),
-            own.allow_privileged.map(|on| on.to_string()),
-            own.api_port.map(|port| port.to_string()),
-        ];
-        let [volumes, privileged, port] = values.map(|value| value.unwrap_or("default".into()));
-        let edit = opener(
-            "node-settings",
-            "button",
-            t.edit(),
-            &json!({"node": name, "volumes": volumes, "privileged": privileged, "port": port}),
-        );
-        let node = if name.is_empty() { t.every_node() } else { name };
-        table.row(
-            name,
-            [html! { (node) }, html! { (volumes) }, html! { (privileged) }, html! { (port) }, edit],
-        );
-    }
-    let options = &[("default", "default"), ("true", "true"), ("false", "false")];
-    let body = json!({NAMES[0]: "{volumes}", NAMES[1]: "{privileged}", NAMES[2]: "{port}"});
-    let form = Form {
-        submit: t.save(),
-        ..Form::new(
-            t.node_settings(),
-            template(op::ChangeSettings::new().node(Some("{node}"))),
-            body,
-        )
-    };
-    let dialog = form.dialog(
-        t,
-        "node-settings",
-        html! {
-            input type="hidden" name="node";
-            p.muted { (t.node_settings_hint()) }
-            (Select { label: NAMES[0], name: "volumes", options })
-            (Select { label: NAMES[1], name: "privileged", options })
-            (Input { hint: t.api_port_hint(), ..Input::required(NAMES[2], "port") })
-        },
-    );
-    section(t.node_settings(), html! { div { (dialog) } }, table.finish(t))
 }
 
 fn user_row(t: Language, name: &str, user: &User) -> [Markup; 4] {

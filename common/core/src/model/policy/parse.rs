@@ -231,17 +231,11 @@ pub(super) fn integer(text: &str) -> Parsed<i32> {
 /// # Errors
 /// Describes the valid format.
 pub fn duration_ms(text: &str) -> Result<u64, String> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let unit_ms = match unit {
-        "s" => Some(1000),
-        "m" => Some(60_000),
-        "h" => Some(3_600_000),
-        "d" => Some(86_400_000),
-        _ => None,
-    };
-    let number = number.parse::<u64>().ok();
-    let ms = number.zip(unit_ms).and_then(|(number, unit_ms)| number.checked_mul(unit_ms));
+    // Labels are also read by nodes of earlier releases, which accept only one integer with a unit.
+    let number = text.strip_suffix(['s', 'm', 'h', 'd']);
+    let is_simple = number.is_some_and(|number| number.bytes().all(|byte| byte.is_ascii_digit()));
+    let duration = crate::units::parse_duration(text).filter(|_| is_simple);
+    let ms = duration.map(|duration| duration.as_secs() * 1000);
     ms.filter(|ms| DURATION_MS.contains(ms)).ok_or_else(|| {
         "must be a duration from 1s to 7d: an integer followed by s, m, h or d, for example \
          60s or 5m"

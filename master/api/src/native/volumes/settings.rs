@@ -9,11 +9,11 @@ use crate::native::agents;
 use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::{Command, NewVolume, Rejection, VolumeChange};
-use bramble_core::docker::parse_size;
 use bramble_core::model::{
     AgentId, BYTES_PER_MIB, REPLICATED_BYTES_MIN, Replication, ReplicationOptions, State, VolumeId,
     volume_name_error,
 };
+use bramble_core::units::{parse_duration, parse_size};
 use bramble_core::validate::id_violations;
 use bramble_core::volumes::copies;
 use bramble_master::propose::ProposeError;
@@ -33,11 +33,17 @@ fn merged(
         bytes.ok_or_else(|| invalid("size", "must be at least 1M, with a unit, such as 500M or 2G"))
     });
     let size_bytes = size.transpose()?.unwrap_or(size_bytes);
+    // The options have the syntax of labels, which take only one unit.
+    let in_seconds = |text: &String| {
+        parse_duration(text).map_or(text.clone(), |time| format!("{}s", time.as_secs_f64()))
+    };
+    let interval = settings.interval.as_ref().map(in_seconds);
+    let failover_after = settings.failover_after.as_ref().map(in_seconds);
     let options = ReplicationOptions {
         copies: settings.copies,
-        interval: settings.interval.as_deref(),
+        interval: interval.as_deref(),
         failover: settings.failover.as_deref(),
-        failover_after: settings.failover_after.as_deref(),
+        failover_after: failover_after.as_deref(),
     };
     let replication = options
         .apply(replication)
