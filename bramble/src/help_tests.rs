@@ -1,7 +1,8 @@
 //! Checks the help of the complete binary, and generates the CLI reference from it.
 
-use crate::Cli;
+use crate::root;
 use bramble_client::commands::ClientCommand;
+use bramble_client::grammar::spellings::SPELLINGS;
 use bramble_client::help::{GROUPS, NODE_COMMANDS, groups, summary};
 use clap::{Arg, Command, CommandFactory, Subcommand};
 
@@ -13,8 +14,11 @@ fn visible(command: &Command) -> impl Iterator<Item = &Command> {
 
 #[test]
 fn every_command_is_in_one_group() {
-    let root = Cli::command();
-    let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.split(' ')).collect();
+    let root = root();
+    let mut grouped: Vec<&str> = GROUPS
+        .iter()
+        .flat_map(|(_, common, others)| common.split_whitespace().chain(others.split_whitespace()))
+        .collect();
     let mut all: Vec<&str> = visible(&root).map(Command::get_name).collect();
     grouped.sort_unstable();
     all.sort_unstable();
@@ -59,14 +63,14 @@ fn section(command: &Command, path: &str) -> String {
 
 #[test]
 fn the_cli_reference_is_current() {
-    let mut root = Cli::command();
+    let mut root = root();
     root.build();
     let mut page = format!(
         "# CLI reference\n\n<!-- Generated from the source: BRAMBLE_UPDATE_GOLDEN=1 make check -->\n\n{}\n\n## Global options\n{}",
         root.get_after_help().unwrap(),
         option_table(root.get_arguments().filter(|option| option.is_global_set()))
     );
-    for (heading, commands) in groups(&root) {
+    for (heading, commands) in groups(&root, true) {
         page += &format!("\n## {heading}\n");
         page.extend(
             commands.iter().map(|subcommand| {
@@ -74,14 +78,19 @@ fn the_cli_reference_is_current() {
             }),
         );
     }
+    page += "\n## Other spellings\n\nA noun can be plural. By itself, the plural runs `ls`, and `backups` runs `backup status`. \
+        `list` and `remove` stand for `ls`\nand `rm`. `backup PATH` runs `backup create PATH`, unless PATH is a verb of `backup`. \
+        Without a terminal, `--unencrypted` or\n`--passphrase-file` makes it a path even then.\n\n| Spelling | Runs |\n|---|---|\n";
+    page.extend(SPELLINGS.iter().map(|(other, current)| format!("| `{other}` | `{current}` |\n")));
     bramble_golden::check_generated("docs/reference/cli.md", &page);
 }
 
 #[test]
 fn the_client_knows_every_node_command() {
-    let root = Cli::command();
+    let root = root();
     let is_for_nodes = |name: &&str| {
-        !matches!(*name, "completion" | "restore") && !ClientCommand::has_subcommand(name)
+        !matches!(*name, "completion" | "commands" | "restore")
+            && !ClientCommand::has_subcommand(name)
     };
     let names: Vec<&str> = visible(&root).map(Command::get_name).filter(is_for_nodes).collect();
     assert_eq!(names, NODE_COMMANDS);

@@ -11,9 +11,13 @@ mod traffic;
 
 use anyhow::{Context, Result, ensure};
 use bramble_client::commands::{self, ClientCommand, GlobalArgs, restore};
+use bramble_client::grammar::{
+    self,
+    completion::{self, CompletionArgs},
+};
 use bramble_client::help;
 use bramble_client::output::{print, print_json};
-use bramble_client::program::{self, CompletionArgs, VERSION, block_on};
+use bramble_client::program::{self, VERSION, block_on};
 use bramble_core::model::NodeRole;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use config::NodeArgs;
@@ -99,6 +103,9 @@ enum Command {
     #[command(hide = true)]
     StopForShutdown(NodeArgs),
     Completion(CompletionArgs),
+    /// List all commands, the global options and the exit codes
+    #[command(name = "commands")]
+    List,
     /// Generate man pages in a directory
     #[command(hide = true)]
     Manual {
@@ -137,6 +144,10 @@ struct UninstallArgs {
     node: NodeArgs,
 }
 
+fn root() -> clap::Command {
+    grammar::with_conventions(Cli::command())
+}
+
 fn main() -> ExitCode {
     // Release builds have no unwind tables, so capturing a backtrace for an error would abort
     // whenever RUST_BACKTRACE is set.
@@ -164,7 +175,7 @@ fn main() -> ExitCode {
         }
     }
     bramble_storage::restart_on_unreadable_store();
-    let matches = help::with_groups(Cli::command()).get_matches();
+    let matches = grammar::parse(root);
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     program::exit_code(run(cli))
 }
@@ -230,9 +241,10 @@ fn run(cli: Cli) -> Result<u8> {
             block_on(node::stop_for_shutdown(config))
         }
         Command::Traffic(args) => block_on(traffic::run(&global, args)),
-        Command::Completion(args) => program::completion(args, Cli::command()),
+        Command::Completion(args) => completion::print_script(args),
+        Command::List => help::print_all(root()),
         Command::Manual { directory } => {
-            clap_mangen::generate_to(Cli::command(), &directory)
+            clap_mangen::generate_to(root(), &directory)
                 .with_context(|| format!("failed to write man pages to {}", directory.display()))?;
             Ok(0)
         }
@@ -266,5 +278,7 @@ fn node_config(args: &NodeArgs, global: &GlobalArgs) -> Result<Option<config::No
     Ok(Some(config))
 }
 
+#[cfg(test)]
+mod grammar_tests;
 #[cfg(test)]
 mod help_tests;

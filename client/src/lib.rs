@@ -6,6 +6,7 @@
 
 pub mod api;
 pub mod commands;
+pub mod grammar;
 pub mod help;
 pub mod output;
 mod platform;

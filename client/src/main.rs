@@ -3,8 +3,12 @@
 use anyhow::{Context, Result, anyhow, bail};
 use bramble_client::commands::restore::{self, RestoreArgs};
 use bramble_client::commands::{self, ClientCommand, GlobalArgs};
+use bramble_client::grammar::{
+    self,
+    completion::{self, CompletionArgs},
+};
 use bramble_client::help::{self, NODE_COMMANDS};
-use bramble_client::program::{self, CompletionArgs, VERSION, block_on};
+use bramble_client::program::{self, VERSION, block_on};
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::process::ExitCode;
 
@@ -27,6 +31,9 @@ enum Command {
     /// Restore a cluster or one volume from a full backup
     Restore(Box<RestoreArgs>),
     Completion(CompletionArgs),
+    /// List all commands, the global options and the exit codes
+    #[command(name = "commands")]
+    List,
     #[command(flatten)]
     Client(Box<ClientCommand>),
 }
@@ -43,9 +50,12 @@ fn placeholder(name: &'static str) -> clap::Command {
     clap::Command::new(name).hide(true).disable_help_flag(true).arg(arguments)
 }
 
+fn root() -> clap::Command {
+    grammar::with_conventions(Cli::command()).subcommands(NODE_COMMANDS.map(placeholder))
+}
+
 fn run() -> Result<u8> {
-    let root = Cli::command().subcommands(NODE_COMMANDS.map(placeholder));
-    let matches = help::with_groups(root).get_matches();
+    let matches = grammar::parse(root);
     if let Some(name) = matches.subcommand_name().filter(|name| NODE_COMMANDS.contains(name)) {
         bail!(
             "`bramble {name}` runs on a node, which needs Linux. This program is the client: use \
@@ -58,7 +68,8 @@ fn run() -> Result<u8> {
         Command::Restore(_) => {
             bail!("without --all or --volume, `bramble restore` runs on a node, which needs Linux")
         }
-        Command::Completion(args) => program::completion(args, Cli::command()),
+        Command::Completion(args) => completion::print_script(args),
+        Command::List => help::print_all(root()),
         Command::Client(command) => block_on(commands::run(&cli.common, *command)),
     }
 }

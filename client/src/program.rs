@@ -1,11 +1,9 @@
 //! The parts of `main` that the complete binary and the client-only binary share.
 
 use crate::api::{ClientError, EXIT_REFUSED};
-use crate::output::{self, note};
+use crate::output::note;
 use crate::platform::enable_escape_sequences;
 use anyhow::Result;
-use clap::{Args, Command};
-use clap_complete::Shell;
 use std::process::ExitCode;
 
 /// The version string. `cross/build.sh` supplies a version that includes the commit.
@@ -13,24 +11,6 @@ pub const VERSION: &str = match option_env!("BRAMBLE_BUILD_VERSION") {
     Some(version) => version,
     None => concat!(env!("CARGO_PKG_VERSION"), " (development build)"),
 };
-
-/// Generate a shell completion script
-#[derive(Args, Debug)]
-#[command(
-    after_help = "Examples:\n  bramble completion bash | sudo tee /etc/bash_completion.d/bramble\n  \
-        bramble completion zsh > ~/.zfunc/_bramble\n  bramble completion fish > \
-        ~/.config/fish/completions/bramble.fish"
-)]
-pub struct CompletionArgs {
-    shell: Shell,
-}
-
-/// Prints the completion script for `root`.
-pub fn completion(args: CompletionArgs, mut root: Command) -> Result<u8> {
-    let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut root, "bramble", &mut script);
-    output::write(&script).map(|_| 0)
-}
 
 /// Runs a command to completion on this thread.
 pub fn block_on(command: impl Future<Output = Result<u8>>) -> Result<u8> {

@@ -29,6 +29,21 @@ impl Table {
         self
     }
 
+    /// Removes the named columns, in this order, for as long as a line is wider than `width`.
+    pub fn fit(&mut self, width: usize, optional: &[&str]) {
+        for name in optional {
+            if self.render().lines().all(|line| line.chars().count() <= width) {
+                return;
+            }
+            let Some(column) = self.rows[0].iter().position(|header| header == name) else {
+                continue;
+            };
+            for row in self.rows.iter_mut().filter(|row| column < row.len()) {
+                row.remove(column);
+            }
+        }
+    }
+
     /// Prints the table. Statuses are coloured on a terminal, unless `NO_COLOR` is set.
     ///
     /// # Errors

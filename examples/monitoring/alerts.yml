@@ -17,7 +17,7 @@ groups:
             Prometheus has been unable to scrape {{ $labels.instance }} for 5 minutes. Check its power and network. If
             the host is up, run `journalctl -u bramble` on it. If the Prometheus target shows status 401 or 403, create
             a new token with `bramble user token prometheus scrape`. If the node is permanently gone, remove it from
-            the cluster (`bramble rm-node NAME`) and from prometheus.yml.
+            the cluster (`bramble node rm NAME`) and from prometheus.yml.
 
       # An election takes seconds.
       - alert: BrambleNoLeader
@@ -29,7 +29,7 @@ groups:
           summary: The cluster has no leader
           description: >-
             Apps keep running, but changes are rejected and failed tasks are not rescheduled to other nodes. A
-            majority of the masters must be running and connected; `bramble masters` lists them. Start the missing
+            majority of the masters must be running and connected; `bramble node masters` lists them. Start the missing
             masters. Use `bramble recover` only if they are permanently lost.
 
       # Excludes nodes for which BrambleNodeDown already fires.
@@ -46,7 +46,7 @@ groups:
           description: >-
             The masters cannot reach {{ $value }} of the nodes. Their tasks are rescheduled if there is capacity.
             `bramble status` lists the nodes. Check their power and network; UDP port 7443 must be open between nodes.
-            Remove a node that will not return with `bramble rm-node NAME`.
+            Remove a node that will not return with `bramble node rm NAME`.
 
       # An update causes one or two restarts.
       - alert: BrambleRestartsOften
@@ -85,7 +85,7 @@ groups:
           summary: "{{ $labels.instance }} is too hot"
           description: >-
             {{ $labels.instance }} has been at {{ $value | printf "%.0f" }} °C for 15 minutes. Improve its cooling or
-            move some of its apps; `bramble drain` moves all of them. `bramble doctor` lists all overheating nodes.
+            move some of its apps; `bramble node drain` moves all of them. `bramble doctor` lists all overheating nodes.
 
       - alert: BrambleSlowedDown
         expr: avg_over_time(bramble_machine_throttled{job="bramble"}[15m]) > 0.5
@@ -125,7 +125,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is nearly full
           description: >-
-            {{ $labels.instance }} has {{ $value | humanize1024 }}B free. `bramble images prune` removes unused images,
+            {{ $labels.instance }} has {{ $value | humanize1024 }}B free. `bramble image prune` removes unused images,
             and `bramble volume ls` lists the data of removed apps. To find other data, run
             `du -xh -d1 /var/lib/bramble | sort -h` on the node.
 
@@ -208,7 +208,7 @@ groups:
             Affected:{{ range . }} {{ .Labels.subject }}{{ end }}.
             {{ end -}}
             `bramble ps --all` lists failed tasks. `bramble why APP` shows the cause, and `bramble logs APP --stderr`
-            shows the app's output. `bramble rollback APP` rolls back to the last working version.
+            shows the app's output. `bramble app rollback APP` rolls back to the last working version.
 
       - alert: BrambleAppWaits
         expr: max by (job) (bramble_problems{job="bramble", kind="app-waits"}) > 0
@@ -233,7 +233,7 @@ groups:
         annotations:
           summary: A new version of an app is awaiting promotion
           description: >-
-            `bramble status` shows the app. `bramble promote APP` promotes the new version, and `bramble withdraw APP`
+            `bramble status` shows the app. `bramble deployment promote APP` promotes the new version, and `bramble deployment withdraw APP`
             keeps the old one.
 
       - alert: BrambleJobFailed

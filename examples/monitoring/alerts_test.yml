@@ -351,7 +351,7 @@ tests:
               description: >-
                 Affected: /crash.
                 `bramble ps --all` lists failed tasks. `bramble why APP` shows the cause, and
-                `bramble logs APP --stderr` shows the app's output. `bramble rollback APP` rolls back to the last
+                `bramble logs APP --stderr` shows the app's output. `bramble app rollback APP` rolls back to the last
                 working version.
 
   - name: request errors are summed across nodes, and a few errors of a low-traffic app are ignored

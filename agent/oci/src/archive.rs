@@ -60,7 +60,7 @@ pub enum ArchiveError {
         source: ReferenceError,
     },
     #[error(
-        "archive contains no named image. Name it with `bramble load --name NAME`, or save \
+        "archive contains no named image. Name it with `bramble image load --name NAME`, or save \
          it by name and tag (docker save NAME:TAG) instead of by ID"
     )]
     Unnamed,

@@ -20,7 +20,7 @@ const PURPOSE: &str = "secrets of an agent's tasks";
 
 #[derive(Debug, Error)]
 pub enum SecretsError {
-    #[error("secret '{0}' does not exist. Create it with `bramble secret put {0}`")]
+    #[error("secret '{0}' does not exist. Create it with `bramble secret create {0}`")]
     Missing(String),
     #[error(
         "secret '{secret}' cannot be used as environment variable {variable} because it \
@@ -219,7 +219,7 @@ mod tests {
     #[test]
     fn errors_do_not_reveal_the_secret_value() {
         let rows: [(Option<&[u8]>, &str); 3] = [
-            (None, "secret 'db' does not exist. Create it with `bramble secret put db`"),
+            (None, "secret 'db' does not exist. Create it with `bramble secret create db`"),
             (Some(b"hush\0"), "contains a NUL byte"),
             (Some(b"hush\xff"), "invalid UTF-8"),
         ];

@@ -55,7 +55,7 @@ pub async fn restore(config: NodeConfig, options: RestoreArgs, as_json: bool) ->
             confirm(options.yes, &backup.cluster_id, backup.created_at)?;
             backup
         }
-        (None, None) => bail!("specify a FILE created by `bramble backup`"),
+        (None, None) => bail!("specify a FILE created by `bramble backup create`"),
     };
     let (_lock, was_running) = match &damaged {
         Some(identity) if cluster_id_of(&identity.ca)? != backup.cluster_id => {

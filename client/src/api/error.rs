@@ -96,7 +96,7 @@ impl ClientError {
             // The API's own message is written for API clients, not for CLI users.
             message = format!(
                 "a deployment is in progress ({id}). Use --force to override it, or \
-                 `bramble deployments` to see its progress"
+                 `bramble deployment ls` to see its progress"
             );
         }
         match body.get("details") {

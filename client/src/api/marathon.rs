@@ -108,6 +108,26 @@ pub struct Group {
 pub struct Deployment {
     pub id: String,
     pub affected_apps: Vec<String>,
+    pub steps: Vec<Step>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Step {
+    pub actions: Vec<StepAction>,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct StepAction {
+    pub action: StepKind,
+}
+
+#[derive(Debug, Deserialize)]
+pub enum StepKind {
+    StartApplication,
+    ScaleApplication,
+    #[serde(other)]
+    Other,
 }
 
 /// The response to a change. A new app lists its `deployments` instead of a `deployment_id`.
@@ -154,8 +174,9 @@ pub struct Network {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 pub struct TaskFailure {
+    pub slave_id: String,
     pub version: String,
     pub state: String,
     pub host: String,

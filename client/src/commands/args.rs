@@ -1,7 +1,7 @@
 //! Flags and argument parsers that all commands share.
 
 use crate::api::{ApiResponse, Client, Target};
-use crate::output::print_json;
+use crate::output::{note, print_json};
 use anyhow::Result;
 use bramble_core::model::BYTES_PER_MIB;
 use bramble_core::units::{parse_seconds, parse_size};
@@ -57,6 +57,30 @@ impl GlobalArgs {
             response.parse().map(Some)
         }
     }
+}
+
+#[derive(Args, Debug)]
+pub struct Names {
+    /// Names or IDs
+    #[arg(required = true, value_name = "NAME", value_parser = name)]
+    pub(super) names: Vec<String>,
+}
+
+/// Runs an action for each name. As in Docker, a failure does not keep it from the remaining names.
+pub(super) async fn for_each(
+    names: &[String],
+    action: impl AsyncFn(&str) -> Result<u8>,
+) -> Result<u8> {
+    let mut outcome = Ok(0);
+    for name in names {
+        let result = Box::pin(action(name)).await;
+        if !matches!(result, Ok(0))
+            && let Err(earlier) = std::mem::replace(&mut outcome, result)
+        {
+            note!("bramble: {earlier:#}");
+        }
+    }
+    outcome
 }
 
 /// Parses a name argument. An empty name, typically from an unset shell variable, is rejected

@@ -1,6 +1,7 @@
 //! Client commands. Each sends API requests and prints a short result, or JSON with `--json`.
 
 mod access;
+mod app;
 mod args;
 mod backups;
 mod batch;
@@ -8,6 +9,8 @@ mod cluster;
 mod data;
 mod deployment;
 mod diagnostics;
+mod listings;
+mod node;
 mod os;
 mod terminal;
 mod wait;
@@ -15,14 +18,54 @@ mod workloads;
 
 pub use args::{GlobalArgs, RUN_DIR, RUN_DIR_VARIABLE};
 pub use backups::{passphrase, restore};
+pub use listings::Kind;
 
 use crate::api::Client;
 use anyhow::Result;
 use clap::Subcommand;
-use workloads::groups::Action;
 
 #[derive(Subcommand, Debug)]
 pub enum ClientCommand {
+    #[command(flatten)]
+    Shortcut(app::AppShortcut),
+    /// Manage apps, their updates and versions
+    #[command(subcommand)]
+    App(app::AppCommand),
+    /// Manage pods
+    #[command(subcommand)]
+    Pod(app::PodCommand),
+    /// Manage nodes
+    #[command(
+        subcommand,
+        after_help = "To add a node, run `bramble up --token TOKEN` on it. `bramble token` prints the token."
+    )]
+    Node(node::NodeCommand),
+    /// Manage deployments in progress
+    #[command(subcommand)]
+    Deployment(deployment::deployments::DeploymentsCommand),
+    /// Manage images
+    #[command(subcommand)]
+    Image(data::images::ImagesCommand),
+    /// Manage Mesos frameworks and their tasks
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  bramble framework tasks toil\n  bramble framework rm toil"
+    )]
+    Framework(batch::frameworks::FrameworksCommand),
+    /// Manage the weights and quotas by which roles share the cluster
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  bramble role set batch --weight 0.5 --cpus 4 --mem 2G"
+    )]
+    Role(batch::frameworks::RolesCommand),
+    /// Show the TLS certificates of apps
+    #[command(subcommand)]
+    Certificate(access::certificates::CertificateCommand),
+    /// Create backups, and schedule off-site backups with restic
+    #[command(subcommand, after_help = "`bramble restore` restores a backup.")]
+    Backup(backups::BackupCommand),
+    /// Show the versions of this program and of the node
+    Version,
     /// Create or update apps from a Marathon or Compose file
     ///
     /// Also deploys pods, groups and Chronos jobs. The file replaces the current definition, so
@@ -45,20 +88,12 @@ pub enum ClientCommand {
         after_help = "Examples:\n  bramble run alpine -- uname -a\n  bramble run -e WORD=hello debian sh -c 'echo $WORD'\n  bramble run -d -p 8000:80 --name web nginx\n  bramble run -d -e POSTGRES_PASSWORD=hidden -v data:/var/lib/postgresql/data postgres:16"
     )]
     Run(deployment::docker::RunArgs),
-    /// List jobs
-    ///
-    /// Jobs run on a schedule, after other jobs, or on demand.
-    Jobs(batch::jobs::JobsArgs),
-    /// Run, inspect, disable or remove a job
+    /// Manage jobs, which run on a schedule or on demand
     #[command(
         subcommand,
         after_help = "Examples:\n  bramble job run backup\n  bramble job history backup failed\n  bramble job logs backup"
     )]
-    Job(batch::jobs::JobCommand),
-    /// List apps and pods
-    Apps,
-    /// List pods
-    Pods,
+    Job(app::JobCommand),
     /// List tasks
     Ps(workloads::ps::PsArgs),
     /// Print the logs of a task, app or project
@@ -76,68 +111,13 @@ pub enum ClientCommand {
         after_help = "Examples:\n  bramble cp web:/etc/nginx/nginx.conf .\n  bramble cp dump.sql shop/db:/tmp"
     )]
     Cp(workloads::cp::CpArgs),
-    /// List the apps whose image tag has moved
-    ///
-    /// Queries the registries, and changes nothing.
-    Outdated(deployment::updates::OutdatedArgs),
-    /// Update apps to the current image of their tag
-    ///
-    /// Takes snapshots of replicated volumes, and updates one app at a time. An image that does not
-    /// become healthy is rolled back, unless the app has writable volumes.
-    #[command(after_help = "Examples:\n  bramble update shop\n  bramble update shop/db --rollback")]
-    Update(deployment::updates::UpdateArgs),
-    /// Set the instance count of an app or pod
-    #[command(after_help = "Examples:\n  bramble scale web=3 --wait")]
-    Scale(workloads::apps::ScaleArgs),
     /// Print the JSON of an app, pod, job, node or network
     Inspect(workloads::inspect::InspectArgs),
-    /// Stop an app, pod or project by scaling it to 0
-    Stop(workloads::apps::AppArgs),
-    /// Start a stopped app, pod or project with its previous instance count
-    Start(workloads::apps::AppArgs),
-    /// Restart the tasks of an app or project
-    Restart(workloads::apps::AppArgs),
-    /// List an app's versions
-    Versions(workloads::versions::VersionsArgs),
-    /// Show an app's change history
-    History(workloads::history::HistoryArgs),
-    /// List or cancel deployments in progress
-    Deployments(deployment::deployments::DeploymentsArgs),
-    /// Roll back an app to an earlier version
-    Rollback(deployment::rollback::RollbackArgs),
-    /// Promote a canary or blue/green deployment
-    Promote(deployment::rollouts::DecisionArgs),
-    /// Abort a canary or blue/green deployment
-    ///
-    /// The old version keeps running.
-    Withdraw(deployment::rollouts::DecisionArgs),
-    /// Explain why an app or job is not running
-    ///
-    /// Also shows what would have to change for it to be scheduled.
-    #[command(after_help = "Examples:\n  bramble why web\n  bramble why nightly")]
-    Why(diagnostics::why::WhyArgs),
-    /// Remove an app, pod or group
-    ///
-    /// Persistent volume data is retained for 7 days.
-    Rm(workloads::apps::RemoveArgs),
-    /// Load an image from a `docker save` or OCI archive
-    #[command(after_help = "Examples:\n  docker save web | bramble load -\n  bramble load web.tar")]
-    Load(data::images::LoadArgs),
-    /// List or remove images
-    Images(data::images::ImagesArgs),
-    /// List agents, or set their attributes and roles
-    #[command(after_help = "Examples:\n  bramble agents\n  bramble agents set pi-1 rack=r1")]
-    Agents(cluster::agents::AgentsArgs),
-    /// Stop scheduling on a node and migrate its tasks
-    ///
-    /// Tasks are migrated as fast as each app's `upgradeStrategy` allows.
-    #[command(after_help = "Examples:\n  bramble drain pi-2 --wait; bramble undrain pi-2")]
-    Drain(cluster::drain::DrainArgs),
-    /// Resume scheduling on a drained node
-    Undrain(cluster::drain::UndrainArgs),
     /// Show an overview of masters, nodes, apps and alerts
+    #[command(visible_alias = "info")]
     Status,
     /// Show live resource usage of nodes and apps
+    #[command(visible_alias = "stats")]
     Top(diagnostics::top::TopArgs),
     /// Stream cluster events
     Events(diagnostics::events::EventsArgs),
@@ -150,7 +130,7 @@ pub enum ClientCommand {
     Os(os::OsArgs),
     /// Manage secrets
     #[command(
-        after_help = "Examples:\n  printf %s hidden | bramble secret put shop/password\n  bramble secret ls"
+        after_help = "Examples:\n  printf %s hidden | bramble secret create shop/password\n  bramble secret ls"
     )]
     Secret(access::secret::SecretArgs),
     /// Generate an HAProxy configuration for all apps
@@ -167,11 +147,9 @@ pub enum ClientCommand {
     Logout(access::login::LogoutArgs),
     /// Manage users, permissions and API tokens
     #[command(
-        after_help = "Examples:\n  bramble user add ann admin\n  bramble user add joe operate:/shop\n  bramble user token joe ci --days 90"
+        after_help = "Examples:\n  bramble user create ann admin\n  bramble user create joe operate:/shop\n  bramble user token joe ci --days 90"
     )]
     User(access::user::UserArgs),
-    /// List the TLS certificates of apps
-    Certificates,
     /// Manage volumes, their replicas and snapshots
     Volume(data::volumes::VolumeArgs),
     /// Read, write and watch keys in the key-value store
@@ -182,16 +160,6 @@ pub enum ClientCommand {
         after_help = "Examples:\n  bramble kv spaces\n  bramble kv --group shop put /config/color blue\n  bramble kv --network db_default ls -r\n  bramble kv --network db_default watch /service"
     )]
     Kv(data::kv::KvArgs),
-    /// List Mesos frameworks and their tasks, kill a task, or tear down a framework
-    #[command(
-        after_help = "Examples:\n  bramble frameworks\n  bramble frameworks tasks toil\n  bramble frameworks teardown toil"
-    )]
-    Frameworks(batch::frameworks::FrameworksArgs),
-    /// Show or change the weights and quotas by which roles share the cluster
-    #[command(
-        after_help = "Examples:\n  bramble roles\n  bramble roles set batch --weight 0.5 --cpus 4 --mem 2048"
-    )]
-    Roles(batch::frameworks::RolesArgs),
     /// Manage networks
     ///
     /// Tasks that share a network reach each other by name, at any port and on any node. A network
@@ -207,31 +175,11 @@ pub enum ClientCommand {
         after_help = "Examples:\n  bramble settings\n  bramble settings dropout-tolerance=30s\n  bramble settings cluster-address=192.168.1.250"
     )]
     Settings(cluster::settings::SettingsArgs),
-    /// List nodes with their role and status
-    Nodes,
-    /// List masters and their Raft status
-    Masters,
-    /// Remove a node from the cluster
-    ///
-    /// Revokes the node's access, and reschedules its tasks on other nodes. Its replicated
-    /// volumes move first, if it is running.
-    RmNode(cluster::members::RemoveArgs),
     /// Print or rotate the join token
     Token(cluster::members::TokenArgs),
     /// Collect diagnostics into an archive, excluding secrets
     #[command(name = "support-bundle")]
     Support(diagnostics::support::SupportArgs),
-    /// Back up the cluster state, or everything, with encryption
-    ///
-    /// The state has the definitions, versions, deployments, secrets, the key-value store and cluster
-    /// keys. With --all, the backup also has loaded images, project files and volumes. Restore it with
-    /// `bramble restore`.
-    #[command(
-        after_help = "Examples:\n  bramble backup home.backup\n  bramble backup --all /mnt/usb/home --pause"
-    )]
-    Backup(backups::BackupArgs),
-    /// Show, schedule or run off-site backups with restic
-    Backups(backups::schedule::BackupsArgs),
 }
 
 /// Runs a client command and returns the process exit code.
@@ -239,53 +187,50 @@ pub async fn run(global: &GlobalArgs, command: ClientCommand) -> Result<u8> {
     let client = global.client()?;
     let has_local_fallback = matches!(
         command,
-        ClientCommand::Apps
+        ClientCommand::App(app::AppCommand::Ls)
             | ClientCommand::Status
             | ClientCommand::Logs(_)
             | ClientCommand::Exec(_)
     );
-    let app = command.app().map(str::to_string);
     let maybe_job = match &command {
         ClientCommand::Logs(args) => Some(args.task.clone()),
-        ClientCommand::Rm(args) => Some(args.app.app().to_string()),
         _ => None,
     };
-    let outcome = match (dispatch(&client, global, command).await, maybe_job) {
-        (Err(error), Some(name)) => {
-            Err(workloads::not_found_hints::with_job_hint(&client, &name, error).await)
-        }
-        (outcome, _) => outcome,
+    let mut error = match dispatch(&client, global, command).await {
+        Ok(code) => return Ok(code),
+        Err(error) => error,
     };
-    match (outcome, app) {
-        (Err(error), _) if has_local_fallback => {
-            Err(workloads::stale::with_hint(&client, error).await)
-        }
-        (Err(error), Some(app)) => {
-            Err(workloads::not_found_hints::with_hint(&client, &app, error).await)
-        }
-        (result, _) => result,
+    if let Some(name) = maybe_job {
+        error = workloads::not_found_hints::with_job_hint(&client, &name, error).await;
     }
-}
-
-impl ClientCommand {
-    /// Returns the target app of commands that do not support groups and pods.
-    fn app(&self) -> Option<&str> {
-        match self {
-            ClientCommand::Scale(args) => Some(args.app()),
-            ClientCommand::Restart(args)
-            | ClientCommand::Stop(args)
-            | ClientCommand::Start(args) => Some(args.app()),
-            ClientCommand::History(args) => Some(&args.app),
-            ClientCommand::Versions(args) => Some(&args.app),
-            ClientCommand::Rollback(args) => Some(&args.app),
-            ClientCommand::Why(args) => Some(&args.app),
-            _ => None,
-        }
+    if has_local_fallback {
+        error = workloads::stale::with_hint(&client, error).await;
     }
+    Err(error)
 }
 
 async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) -> Result<u8> {
     match command {
+        ClientCommand::Shortcut(command) => Box::pin(app::shortcut(client, global, command)).await,
+        ClientCommand::Job(command) => Box::pin(app::job(client, global, command)).await,
+        ClientCommand::Version => cluster::version::run(client, global).await,
+        ClientCommand::App(command) => Box::pin(app::app(client, global, command)).await,
+        ClientCommand::Pod(command) => Box::pin(app::pod(client, global, command)).await,
+        ClientCommand::Node(command) => Box::pin(node::run(client, global, command)).await,
+        ClientCommand::Deployment(command) => {
+            Box::pin(deployment::deployments::run(client, global, command)).await
+        }
+        ClientCommand::Image(command) => Box::pin(data::images::run(client, global, command)).await,
+        ClientCommand::Framework(command) => {
+            Box::pin(batch::frameworks::frameworks(client, global, command)).await
+        }
+        ClientCommand::Role(command) => {
+            Box::pin(batch::frameworks::roles(client, global, command)).await
+        }
+        ClientCommand::Certificate(command) => {
+            Box::pin(access::certificates::run(client, global, command)).await
+        }
+        ClientCommand::Backup(command) => Box::pin(backups::run(client, global, command)).await,
         ClientCommand::Deploy(args) => {
             Box::pin(deployment::deploy::run(client, global, args)).await
         }
@@ -293,41 +238,13 @@ async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) 
             Box::pin(deployment::compose::run(client, global, *args)).await
         }
         ClientCommand::Cp(args) => Box::pin(workloads::cp::run(client, args)).await,
-        ClientCommand::Outdated(args) => deployment::updates::outdated(client, global, args).await,
-        ClientCommand::Update(args) => deployment::updates::update(client, global, args).await,
         ClientCommand::Run(args) => deployment::docker::run(client, global, args).await,
-        ClientCommand::Jobs(args) => batch::jobs::list(client, global, args).await,
-        ClientCommand::Job(command) => batch::jobs::run(client, global, command).await,
-        ClientCommand::Frameworks(args) => {
-            batch::frameworks::frameworks(client, global, args).await
-        }
-        ClientCommand::Roles(args) => batch::frameworks::roles(client, global, args).await,
         ClientCommand::Settings(args) => cluster::settings::run(client, global, args).await,
         ClientCommand::Network(command) => cluster::network::run(client, global, command).await,
-        ClientCommand::Apps => workloads::apps::list(client, global).await,
-        ClientCommand::Pods => workloads::pods::list(client, global).await,
         ClientCommand::Ps(args) => workloads::ps::run(client, global, args).await,
         ClientCommand::Logs(args) => workloads::logs::run(client, args).await,
         ClientCommand::Exec(args) => workloads::exec::run(client, args).await,
-        ClientCommand::Scale(args) => workloads::apps::scale(client, global, args).await,
-        ClientCommand::Restart(args) => {
-            workloads::apps::control(client, global, Action::Restart, args).await
-        }
-        ClientCommand::Rollback(args) => deployment::rollback::run(client, global, args).await,
-        ClientCommand::Versions(args) => workloads::versions::run(client, global, args).await,
-        ClientCommand::Deployments(args) => {
-            deployment::deployments::run(client, global, args).await
-        }
-        ClientCommand::Promote(args) => deployment::rollouts::promote(client, global, args).await,
-        ClientCommand::Withdraw(args) => deployment::rollouts::withdraw(client, global, args).await,
-        ClientCommand::Why(args) => diagnostics::why::run(client, global, args).await,
-        ClientCommand::Rm(args) => workloads::apps::remove(client, global, args).await,
-        ClientCommand::Load(args) => data::images::load(client, global, args).await,
-        ClientCommand::Images(args) => data::images::run(client, global, args).await,
-        ClientCommand::Agents(args) => cluster::agents::run(client, global, args).await,
-        ClientCommand::Drain(args) => cluster::drain::drain(client, global, args).await,
         ClientCommand::Os(args) => os::run(client, global, args).await,
-        ClientCommand::Undrain(args) => cluster::drain::undrain(client, global, args).await,
         ClientCommand::Status => cluster::status::run(client, global).await,
         ClientCommand::Top(args) => diagnostics::top::run(client, global, args).await,
         ClientCommand::Events(args) => diagnostics::events::run(client, global, args).await,
@@ -335,27 +252,14 @@ async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) 
         ClientCommand::Ca(args) => access::ca::run(client, global, args).await,
         ClientCommand::Login(args) => access::login::run(global, args).await,
         ClientCommand::Logout(args) => access::login::logout(global, args).await,
-        ClientCommand::History(args) => workloads::history::run(client, global, args).await,
         ClientCommand::User(args) => access::user::run(client, global, args).await,
-        ClientCommand::Certificates => access::certificates::run(client, global).await,
         ClientCommand::Haproxy(args) => cluster::haproxy::run(client, global, args).await,
         ClientCommand::Doctor => diagnostics::doctor::run(client, global).await,
         ClientCommand::Secret(args) => access::secret::run(client, global, args).await,
         ClientCommand::Volume(args) => data::volumes::run(client, global, args).await,
         ClientCommand::Kv(args) => data::kv::run(client, global, args).await,
         ClientCommand::Inspect(args) => workloads::inspect::run(client, args).await,
-        ClientCommand::Stop(args) => {
-            workloads::apps::control(client, global, Action::Stop, args).await
-        }
-        ClientCommand::Start(args) => {
-            workloads::apps::control(client, global, Action::Start, args).await
-        }
-        ClientCommand::Nodes => cluster::nodes::list(client, global).await,
-        ClientCommand::Masters => cluster::members::masters(client, global).await,
-        ClientCommand::RmNode(args) => cluster::members::remove(client, global, args).await,
         ClientCommand::Token(args) => cluster::members::token(client, global, args).await,
-        ClientCommand::Backup(args) => backups::run(client, global, args).await,
-        ClientCommand::Backups(args) => backups::schedule::run(client, global, args).await,
     }
 }
 

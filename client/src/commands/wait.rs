@@ -1,10 +1,10 @@
 //! `--wait`: reports the deployment that a command started, or follows it until it finishes.
 
-use crate::api::marathon::{App, DeploymentResult, Task};
+use crate::api::marathon::{App, DeploymentResult, Task, TaskFailure};
 use crate::api::{ApiResponse, Client, ClientError};
 use crate::commands::args::GlobalArgs;
 use crate::commands::args::seconds;
-use crate::output::{escape_line, print, print_json};
+use crate::output::{self, escape_line, print_json};
 use anyhow::{Result, bail};
 use bramble_core::model::{LABEL_ON_UNHEALTHY, LABEL_READY_WHEN, LABEL_RESTART};
 use bramble_protocol::native::{DeploymentView, ObstacleView, RollbackView, RolloutView};
@@ -61,13 +61,14 @@ impl WaitArgs {
     }
 }
 
-/// Prints the deployment that was started, or waits for it if `--wait` is set.
+/// Prints the deployment that was started, or waits for it if `--wait` is set. `change` is what it does, such as "restarting web".
 pub async fn report(
     client: &Client,
     global: &GlobalArgs,
     response: &ApiResponse<DeploymentResult>,
     apps: &[&str],
     wait: &WaitArgs,
+    change: &str,
 ) -> Result<u8> {
     // The change was accepted, so an unexpected response body is not an error.
     let result = response.parse().unwrap_or_default();
@@ -82,11 +83,14 @@ pub async fn report(
     if global.json {
         print_json(&response.json)?;
     } else if wait.wait {
-        print("done\n")?;
+        output::report(&format!("{change}: done"), "done")?;
     } else if deployment.is_empty() {
-        print("accepted\n")?;
+        output::report(change, "accepted")?;
     } else {
-        print(&format!("deployment {deployment}\n"))?;
+        output::report(
+            &format!("{change} (deployment {deployment})"),
+            &format!("deployment {deployment}"),
+        )?;
     }
     Ok(0)
 }
@@ -155,8 +159,12 @@ pub(crate) async fn wait_for_deployment(
             // If nothing changed, earlier failures of the current version count too.
             let since =
                 if finished && shortfall.is_some() { status.version.as_str() } else { version };
-            if let Some(failure) = describe_failure(&status, app, since) {
-                bail!("{failure}");
+            if let Some(failure) = new_failure(&status, since) {
+                let agent = client.call(op::GetAgent::new(&failure.slave_id)).await.ok();
+                let node = agent
+                    .and_then(|agent| agent.parse().ok())
+                    .map_or(failure.host.clone(), |agent| agent.name);
+                bail!("{app}: a task failed on {node}: {}", failure.message);
             }
             if just_finished && is_superseded(&status, version) {
                 bail!("{app}: the deployment was rolled back or superseded");
@@ -304,14 +312,11 @@ async fn is_completed(client: &Client, app: &App) -> Result<bool> {
     Ok(completed > 0 && completed + app.tasks_running >= app.instances)
 }
 
-/// Describes the last task failure, unless it belongs to an earlier version.
-fn describe_failure(app: &App, id: &str, version: &str) -> Option<String> {
+/// Returns the last task failure, unless it belongs to an earlier version.
+fn new_failure<'a>(app: &'a App, version: &str) -> Option<&'a TaskFailure> {
     let failure = app.last_task_failure.as_ref()?;
     let at = timestamp::parse(&failure.version);
-    if at.is_none() || at < timestamp::parse(version) {
-        return None;
-    }
-    Some(format!("{id}: {} on {}: {}", failure.state, failure.host, failure.message))
+    (at.is_some() && at >= timestamp::parse(version)).then_some(failure)
 }
 
 /// Returns the reasons why pending instances of the apps cannot be scheduled.
@@ -352,7 +357,7 @@ pub fn promotion_prompts(deployment: &DeploymentView) -> Vec<String> {
         let (new, old) = (&app.new, &app.old);
         Some(format!(
             "{}: {} awaiting promotion, {}/{} new and {}/{} old instances ready. Run \
-             `bramble promote {}` to continue or `bramble withdraw {}` to roll back",
+             `bramble deployment promote {}` to continue or `bramble deployment withdraw {}` to roll back",
             app.app,
             strategy(app)?,
             new.ready,
@@ -428,8 +433,7 @@ mod tests {
             json!({"lastTaskFailure": {"version": version, "state": "TASK_FAILED", "host": "pi",
                 "message": "Command exited with status 3"}})
         };
-        assert_eq!(describe_failure(&fixture(app(OLD)), "a", NEW), None);
-        let failure = describe_failure(&fixture(app(NEW)), "a", NEW);
-        assert_eq!(failure.as_deref(), Some("a: TASK_FAILED on pi: Command exited with status 3"));
+        assert!(new_failure(&fixture(app(OLD)), NEW).is_none());
+        assert!(new_failure(&fixture(app(NEW)), NEW).is_some());
     }
 }

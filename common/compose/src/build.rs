@@ -90,6 +90,6 @@ impl Build {
         let input = self.dockerfile.as_ref().map_or("", |_| " < DOCKERFILE");
         let (arguments, image) =
             (health::line(&arguments), health::line(std::slice::from_ref(&self.image)));
-        format!("docker build {arguments}{input} && docker save {image} | bramble load -")
+        format!("docker build {arguments}{input} && docker save {image} | bramble image load -")
     }
 }

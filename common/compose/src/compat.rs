@@ -140,7 +140,7 @@ impl AppDraft {
                 self.notes.add(format!(
                     "{name}:{port} is not reachable by this name: another app in this input \
                      uses service port {port}. Use {address} with the service port shown by \
-                     `bramble apps`"
+                     `bramble app ls`"
                 ));
             } else if !multiple_apps {
                 self.notes.add(format!(

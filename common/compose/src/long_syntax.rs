@@ -111,11 +111,11 @@ impl AppDraft {
     pub(crate) fn mount_secret(&mut self, name: &str, target: String, value: Option<Source>) {
         let (key, stored) = self.secret(name);
         let hint = match &value {
-            Some(Source::Path(path)) => format!("`bramble secret put {stored} {path}`"),
+            Some(Source::Path(path)) => format!("`bramble secret create {stored} {path}`"),
             Some(Source::Text(_)) => {
-                format!("`bramble secret put {stored}` with the content of {name}")
+                format!("`bramble secret create {stored}` with the content of {name}")
             }
-            None => format!("`bramble secret put {stored}`"),
+            None => format!("`bramble secret create {stored}`"),
         };
         match value {
             Some(source) => {

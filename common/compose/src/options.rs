@@ -153,7 +153,7 @@ const UNSUPPORTED: [(&str, &str); 36] = [
     ("runtime", "ignored: bramble has a built-in runtime"),
     (
         "secret",
-        "ignored: store the value with `bramble secret put` and reference it in secrets and \
+        "ignored: store the value with `bramble secret create` and reference it in secrets and \
          env",
     ),
     ("storage-opt", "ignored: container storage limits are not supported"),

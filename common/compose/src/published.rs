@@ -45,7 +45,7 @@ impl AppDraft {
 
             if cluster && service.is_none() && !self.is_host_network() {
                 self.notes.add(format!(
-                    "{}: gets a free service port, which `bramble apps` shows",
+                    "{}: gets a free service port, which `bramble app ls` shows",
                     self.describe(port)
                 ));
             }

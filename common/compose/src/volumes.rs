@@ -117,7 +117,8 @@ impl AppDraft {
     /// Mounts a configuration file from a secret.
     fn file(&mut self, source: &str) -> Volume {
         let (key, stored) = self.secret(source);
-        self.notes.list(Topic::RequiredSecrets, format!("`bramble secret put {stored} {source}`"));
+        self.notes
+            .list(Topic::RequiredSecrets, format!("`bramble secret create {stored} {source}`"));
         Volume::Secret(key)
     }
 }

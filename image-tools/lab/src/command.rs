@@ -150,7 +150,7 @@ pub fn run(args: LabArgs) -> Result<(), LabError> {
                 ),
                 (false, false) => println!(
                     "The cluster still lists the removed nodes as unreachable. To remove \
-                     them permanently, run `bramble rm-node NAME --yes` on a remaining \
+                     them permanently, run `bramble node rm NAME --yes` on a remaining \
                      machine (`lab ssh`)."
                 ),
             }

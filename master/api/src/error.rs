@@ -131,7 +131,7 @@ pub(crate) enum ApiError {
     #[error("this endpoint requires a connection upgrade to {0}")]
     UpgradeNeeded(&'static str),
     #[error(
-        "requests from {peer} are not allowed: authenticate as a user (`bramble user add`), \
+        "requests from {peer} are not allowed: authenticate as a user (`bramble user create`), \
          connect from the node itself (local socket or 127.0.0.1, for example over SSH), or \
          {}",
         turn_on("open-api")
@@ -144,14 +144,14 @@ pub(crate) enum ApiError {
     FrameworkUnauthenticated,
     #[error(
         "{} may not use this API, because it grants root access to the cluster: run as root \
-         or as the user who started the node, or {}",
+         (with sudo) or as the user who started the node, log in with `bramble login`, or {}",
         describe_local_client(*who),
         turn_on("open-api")
     )]
     UntrustedLocal { who: LocalClient },
     #[error(
         "this request must authenticate because {}, so it may come from another host through a \
-         proxy. Send a user's password or token (create a user with `bramble user add`), or \
+         proxy. Send a user's password or token (create a user with `bramble user create`), or \
          connect to localhost on the node without a proxy",
         describe_proxy_evidence(*evidence)
     )]

@@ -47,7 +47,7 @@ pub enum BackupError {
     DataKey(#[from] VaultError),
     #[error("failed to read the cluster's CA key or join token")]
     OwnKeys(#[from] ClusterKeysError),
-    #[error("this node is not a master. Run `bramble backup` on a master")]
+    #[error("this node is not a master. Run `bramble backup create` on a master")]
     NoMaster,
     #[error("the cluster is not bootstrapped yet")]
     NotBootstrapped,

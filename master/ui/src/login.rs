@@ -82,7 +82,7 @@ pub fn login(t: Language, LoginForm { next, error, stage }: LoginForm<'_>) -> St
             button.button.primary { @if first { (t.create_user()) } @else { (t.log_in()) } }
         }
         @if stage == LoginStage::NoUsers {
-            small { (t.no_user_yet()) br; code { "bramble user add NAME admin" } }
+            small { (t.no_user_yet()) br; code { "bramble user create NAME admin" } }
         }
     };
     document(t, title, &content)

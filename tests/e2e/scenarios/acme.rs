@@ -241,3 +241,22 @@ fn a_wrong_clock_does_not_repeat_orders() {
     wait_for_acme(&node, "shop.example.com");
     assert_eq!(orders(&node), 2);
 }
+
+#[e2e(full)]
+fn acme_is_set_for_the_cluster_without_a_restart() {
+    require_programs(&["pebble", "pebble-challtestsrv", "openssl", "python3"]);
+    let node = Node::start();
+    self_signed_certificate(&node, node.root());
+    let _servers = servers(&node, LONG_S);
+    deploy(&node, "shop.example.com", None);
+    assert!(node.fails(&["settings", "acme-hosts=*.example.com"]).contains("requires acme-dns"));
+    let authority = format!("acme-authority={}", node.root().join("server.pem").display());
+    node.succeeds(&["settings", &format!("acme={DIRECTORY}"), &authority]);
+    wait_for_acme(&node, "shop.example.com");
+    node.succeeds(&["settings", "acme-hosts=admin.example.com"]);
+    wait_for_acme(&node, "admin.example.com");
+    node.succeeds(&["settings", "acme=default"]);
+    eventually("no listed host", || {
+        certificate(&node, "admin.example.com").is_none().then_some(())
+    });
+}

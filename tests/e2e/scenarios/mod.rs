@@ -29,6 +29,7 @@ pub mod full_backup;
 mod full_disk;
 mod getting_started;
 mod golden;
+mod grammar;
 mod groups;
 mod hello;
 mod hosts;

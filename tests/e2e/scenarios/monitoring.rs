@@ -20,6 +20,42 @@ http.server.HTTPServer(('127.0.0.1', 9099), Receiver).serve_forever()
 ";
 
 #[e2e]
+fn a_webhook_is_set_for_the_cluster_without_a_restart() {
+    require_programs(&["python3"]);
+    let mut node = Node::start();
+    let received = node.root().join("received");
+    let mut receiver = Server::command(&node, "python3");
+    receiver.args(["-c", RECEIVER]).arg(&received);
+    let _receiver =
+        Server::start(&node, receiver, &node.root().join("receiver.log"), "http://127.0.0.1:9099/");
+    let is_delivered = |node: &Node, job: &str| {
+        let path = format!("/v1/bramble/jobs/{job}");
+        node.api("PUT", &path, Some(r#"{"command": "exit 1", "retries": 0}"#)).expect(200);
+        node.api("POST", &format!("{path}/runs"), None).expect(201);
+        eventually(job, || std::fs::read_to_string(&received).ok()?.contains(job).then_some(()));
+    };
+    let refusal = node.fails(&["settings", "webhook=http://a.test/KEY", "voter-grace=soon"]);
+    assert!(
+        refusal.contains("voter-grace") && !node.succeeds(&["secret", "ls"]).contains("webhook"),
+        "{refusal}"
+    );
+    let shown = node.succeeds(&["settings", "webhook=http://127.0.0.1:9099/KEY"]);
+    is_delivered(&node, "first-job");
+    assert!(shown.contains("(hidden)") && !(shown + &node.log()).contains("/KEY"));
+    assert!(node.succeeds(&["secret", "ls"]).contains("bramble-settings/webhook"));
+
+    // The node's own value wins.
+    node.succeeds(&["settings", "webhook=http://127.0.0.1:1/"]);
+    node.stop(nix::sys::signal::Signal::SIGTERM);
+    node.set_env("BRAMBLE_WEBHOOK", "http://127.0.0.1:9099/");
+    node.up();
+    is_delivered(&node, "second-job");
+    let removed = node.bramble(&["settings", "webhook=default"]);
+    assert!(String::from_utf8_lossy(&removed.stderr).contains("sets webhook"), "{removed:?}");
+    assert!(!node.succeeds(&["secret", "ls"]).contains("webhook"));
+}
+
+#[e2e]
 fn alerts_are_delivered_to_the_webhook() {
     require_programs(&["python3"]);
     let node = Node::builder().arg("--webhook").arg("http://127.0.0.1:9099/hook/KEY");
@@ -102,15 +138,6 @@ fn commands_show_events_and_resource_usage() {
     unpack.arg("-xzOf").arg(&bundle);
     let content = succeed(unpack);
     assert!(content.contains("/busy") && !content.contains("hidden-word"), "{content}");
-
-    // A shell completes commands.
-    let script = node.root().join("completion");
-    std::fs::write(&script, succeed(node.command(&["completion", "bash"])))
-        .expect("the file is written");
-    let mut bash = Command::new("bash");
-    let completion_script = "COMP_WORDS=(bramble dep); COMP_CWORD=1; _bramble bramble dep bramble; echo ${COMPREPLY[@]}";
-    bash.arg("-c").arg(format!("source {}; {completion_script}", script.display()));
-    assert_eq!(succeed(bash).trim(), "deploy deployments");
 }
 
 #[e2e]

@@ -52,7 +52,7 @@ fn a_canary_is_promoted() {
     let output = deploy(&node, &version(TWO, json!({ "BRAMBLE_CANARY": "10%" })));
     assert_eq!(output.status.code(), Some(EXIT_AWAITING_PROMOTION), "{output:?}");
     let expected = "/web: canary awaiting promotion, 1/1 new and 2/2 old instances ready. Run `bramble \
-         promote web` to continue or `bramble withdraw web` to roll back";
+         deployment promote web` to continue or `bramble deployment withdraw web` to roll back";
     assert!(stderr_of(&output).contains(expected), "{output:?}");
     let status = node.bramble(&["status"]);
     assert!(String::from_utf8_lossy(&status.stdout).contains(expected), "{status:?}");

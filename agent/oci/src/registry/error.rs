@@ -24,7 +24,7 @@ pub enum PullError {
     Denied { reference: String, registry: String, status: u16, message: String },
     #[error(
         "image {reference}: registry {registry} is rate-limiting pulls (status 429{message}). \
-         Retry {}, log in for a higher limit, or use `bramble load`",
+         Retry {}, log in for a higher limit, or use `bramble image load`",
         retry_after.map_or("later".into(), |after| format!("in {} s", after.as_secs()))
     )]
     Limited { reference: String, registry: String, message: String, retry_after: Option<Duration> },

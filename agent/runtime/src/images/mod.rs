@@ -69,7 +69,7 @@ pub enum ImageError {
     Digest(#[from] DigestError),
     #[error(transparent)]
     Import(#[from] ImportError),
-    #[error("{}; {others} (use `bramble load` to load an image without a registry)", registry.reason())]
+    #[error("{}; {others} (use `bramble image load` to load an image without a registry)", registry.reason())]
     Unavailable { registry: Box<ImageError>, others: String },
     /// The error from another task's pull that this task was waiting on.
     #[error(transparent)]

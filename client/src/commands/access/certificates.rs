@@ -1,14 +1,32 @@
 //! `certificates`: lists the TLS certificates served for app hostnames.
 
 use crate::api::Client;
-use crate::commands::args::GlobalArgs;
+use crate::commands::args::{GlobalArgs, Names};
+use crate::commands::listings::{self, Kind};
 use crate::output::print;
 use crate::table::Table;
 use anyhow::Result;
 use bramble_protocol::native::HostCertificate;
 use bramble_protocol::operations as op;
 
-pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
+#[derive(clap::Subcommand, Debug)]
+pub enum CertificateCommand {
+    /// List the TLS certificates of apps
+    Ls,
+    /// Print the JSON of certificates
+    Inspect(Names),
+}
+
+pub async fn run(client: &Client, global: &GlobalArgs, command: CertificateCommand) -> Result<u8> {
+    match command {
+        CertificateCommand::Inspect(args) => {
+            listings::inspect(client, Kind::Certificate, &args).await
+        }
+        CertificateCommand::Ls => list(client, global).await,
+    }
+}
+
+async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
     let Some(list) = global.print_or_parse(client.call(op::ListCertificates::new()).await?)? else {
         return Ok(0);
     };

@@ -3,7 +3,8 @@
 
 use crate::api::Client;
 use crate::api::full_body;
-use crate::commands::args::GlobalArgs;
+use crate::commands::args::{GlobalArgs, Names, for_each};
+use crate::commands::listings::{self, Kind};
 use crate::commands::terminal::prompt_hidden;
 use crate::output::print;
 use crate::table::Table;
@@ -25,11 +26,14 @@ enum SecretCommand {
     /// Create or replace a secret
     ///
     /// Reads the value from a file or pipe, or prompts for it. The value is stored as is, including
-    /// a trailing newline; use `printf %s VALUE | bramble secret put NAME` to avoid one. Running
+    /// a trailing newline; use `printf %s VALUE | bramble secret create NAME` to avoid one. Running
     /// tasks keep their current value, and new tasks get the new one.
-    Put(PutArgs),
+    #[command(alias = "put")]
+    Create(PutArgs),
     /// List secrets (without their values)
     Ls,
+    /// Print the JSON of secrets, without their values
+    Inspect(Names),
     /// Remove a secret
     ///
     /// Running tasks keep their value. New tasks wait until the secret is created again.
@@ -46,8 +50,8 @@ struct PutArgs {
 
 #[derive(Args, Debug)]
 struct RemoveArgs {
-    /// Name of the secret
-    name: String,
+    #[command(flatten)]
+    secrets: Names,
     /// Allow removing the cluster's HTTPS CA, which invalidates all login sessions
     #[arg(long)]
     force: bool,
@@ -55,9 +59,15 @@ struct RemoveArgs {
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: SecretArgs) -> Result<u8> {
     match args.command {
-        SecretCommand::Put(args) => put(client, global, args).await,
+        SecretCommand::Create(args) => put(client, global, args).await,
+        SecretCommand::Inspect(args) => listings::inspect(client, Kind::Secret, &args).await,
         SecretCommand::Ls => list(client, global).await,
-        SecretCommand::Rm(args) => remove(client, global, &args).await,
+        SecretCommand::Rm(args) => {
+            for_each(&args.secrets.names, async |name| {
+                remove(client, global, name, args.force).await
+            })
+            .await
+        }
     }
 }
 
@@ -125,8 +135,8 @@ async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
     Ok(0)
 }
 
-async fn remove(client: &Client, global: &GlobalArgs, args: &RemoveArgs) -> Result<u8> {
-    let response = client.call(op::RemoveSecret::new(&args.name).force(args.force)).await?;
+async fn remove(client: &Client, global: &GlobalArgs, name: &str, force: bool) -> Result<u8> {
+    let response = client.call(op::RemoveSecret::new(name).force(force)).await?;
     if let Some(view) = global.print_or_parse(response)? {
         print(&format!("removed {}\n", view.name))?;
         if !view.apps.is_empty() {

@@ -33,7 +33,7 @@ impl Server {
         let ca = fetch_unverified_ca(stream).await.with_context(|| {
             format!(
                 "{address} does not serve HTTPS. HTTPS is enabled once the cluster has a user \
-                 (`bramble user add`)"
+                 (`bramble user create`)"
             )
         })?;
         Ok(Server { address, ca: ca.to_vec() })

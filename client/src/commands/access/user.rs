@@ -2,7 +2,8 @@
 //! the command line, where every user of the host could see them.
 
 use crate::api::{ApiResponse, Client};
-use crate::commands::args::GlobalArgs;
+use crate::commands::args::{GlobalArgs, Names, for_each};
+use crate::commands::listings::{self, Kind};
 use crate::commands::terminal::prompt_hidden;
 use crate::output::{note, print};
 use crate::table::Table;
@@ -27,24 +28,30 @@ pub struct UserArgs {
 
 #[derive(Subcommand, Debug)]
 enum UserCommand {
-    /// Add a user or change a user's permissions
+    /// Create a user or change a user's permissions
     ///
     /// Prompts for a new user's password, or reads it from a pipe.
     ///
-    /// `bramble user add ann` gives ann read access to everything. `bramble user add joe
+    /// `bramble user create ann` gives ann read access to everything. `bramble user create joe
     /// operate:/shop view` lets joe change apps under /shop and view all others.
-    Add(AddArgs),
+    #[command(alias = "add")]
+    Create(AddArgs),
     /// List users with their roles and tokens
     ///
     /// Without the admin role, only your own user is listed.
     Ls,
+    /// Print the JSON of users
+    Inspect(Names),
     /// Change a password and revoke the user's login sessions
     ///
     /// Changing your own password requires the current one. With piped input, the first line is the
     /// new password and the second is the current one.
     Passwd(PasswdArgs),
     /// Remove a user and all of their tokens
-    Rm(NameArgs),
+    Rm {
+        #[arg(required = true, value_name = "NAME", value_parser = user_name)]
+        names: Vec<String>,
+    },
     /// Create an API token
     ///
     /// Programs send the token instead of a password. It is shown only once.
@@ -75,13 +82,6 @@ struct PasswdArgs {
 }
 
 #[derive(Args, Debug)]
-struct NameArgs {
-    /// Name of the user
-    #[arg(value_parser = user_name)]
-    name: String,
-}
-
-#[derive(Args, Debug)]
 struct TokenArgs {
     /// User whose permissions the token has
     #[arg(value_parser = user_name)]
@@ -109,12 +109,16 @@ struct TokenNameArgs {
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: UserArgs) -> Result<u8> {
     match args.command {
-        UserCommand::Add(args) => add(client, global, args).await,
+        UserCommand::Create(args) => add(client, global, args).await,
+        UserCommand::Inspect(args) => listings::inspect(client, Kind::User, &args).await,
         UserCommand::Ls => list(client, global).await,
         UserCommand::Passwd(args) => passwd(client, global, args.name).await,
-        UserCommand::Rm(args) => {
-            client.call(op::RemoveUser::new(&args.name)).await?;
-            done(global, &format!("removed user {}\n", args.name))
+        UserCommand::Rm { names } => {
+            for_each(&names, async |name| {
+                client.call(op::RemoveUser::new(name)).await?;
+                done(global, &format!("removed user {name}\n"))
+            })
+            .await
         }
         UserCommand::Token(args) => token(client, global, args).await,
         UserCommand::RmToken(args) => {
@@ -231,7 +235,7 @@ async fn passwd(client: &Client, global: &GlobalArgs, name: Option<String>) -> R
         return done(global, "password changed; run `bramble login` again\n");
     };
     if user(client, &name).await?.is_none() {
-        bail!("user '{name}' does not exist. Create it with `bramble user add`");
+        bail!("user '{name}' does not exist. Create it with `bramble user create`");
     }
     let change = UserUpdate { password: Some(password(&name).await?), ..<_>::default() };
     client.send(op::PutUser::new(&name), &change).await?;

@@ -71,7 +71,7 @@ fn backups(parent: &Path) -> Result<Vec<PathBuf>> {
 /// Returns the directory itself if it is a backup, or else the newest backup in it.
 pub(super) fn find(path: &Path) -> Result<PathBuf> {
     if path.is_file() {
-        bail!("{} is a file. Name the directory of `bramble backup --all`", path.display());
+        bail!("{} is a file. Name the directory of `bramble backup create --all`", path.display());
     }
     match backups(path)?.pop() {
         Some(newest) => Ok(newest),

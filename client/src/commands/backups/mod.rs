@@ -15,7 +15,7 @@ use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use anyhow::{Result, bail};
 use args::ContentArgs;
-use clap::Args;
+use clap::{Args, Subcommand};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
@@ -39,7 +39,29 @@ pub struct BackupArgs {
     content: ContentArgs,
 }
 
-pub(super) async fn run(client: &Client, global: &GlobalArgs, args: BackupArgs) -> Result<u8> {
+#[derive(Subcommand, Debug)]
+pub enum BackupCommand {
+    /// Back up the cluster state, or everything, with encryption
+    ///
+    /// The state has the definitions, versions, deployments, secrets, the key-value store and cluster
+    /// keys. With --all, the backup also has loaded images, project files and volumes. Restore it with
+    /// `bramble restore`.
+    #[command(
+        after_help = "Examples:\n  bramble backup create home.backup\n  bramble backup create --all /mnt/usb/home --pause"
+    )]
+    Create(BackupArgs),
+    #[command(flatten)]
+    Offsite(schedule::BackupsCommand),
+}
+
+pub async fn run(client: &Client, global: &GlobalArgs, command: BackupCommand) -> Result<u8> {
+    match command {
+        BackupCommand::Create(args) => create(client, global, args).await,
+        BackupCommand::Offsite(command) => schedule::run(client, global, command).await,
+    }
+}
+
+async fn create(client: &Client, global: &GlobalArgs, args: BackupArgs) -> Result<u8> {
     let options = args.content.options();
     if !args.all && options != <_>::default() {
         bail!("only a full backup contains volumes and directories. Add --all");

@@ -24,7 +24,7 @@ use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct RestoreArgs {
-    /// Backup file, or the directory of `bramble backup --all` [default: with --all or --volume, the
+    /// Backup file, or the directory of `bramble backup create --all` [default: with --all or --volume, the
     /// restic repository; otherwise this master's latest automatic backup]
     pub path: Option<PathBuf>,
     /// Restore everything from a full backup into a running, empty cluster
@@ -45,7 +45,7 @@ pub struct RestoreArgs {
     /// Start the apps without the host directories that no node can take
     #[arg(long, requires = "all")]
     skip_host_dirs: bool,
-    /// Backup in the repository, from `bramble backups ls` [default: the newest]
+    /// Backup in the repository, from `bramble backup ls` [default: the newest]
     #[arg(long, value_name = "ID", conflicts_with = "path")]
     backup: Option<String>,
     #[command(flatten)]
@@ -384,7 +384,7 @@ impl Restore<'_> {
         ))?;
         if plan.has_schedule {
             print(
-                "scheduled backups are paused. Check your data, then run `bramble backups resume`\n",
+                "scheduled backups are paused. Check your data, then run `bramble backup resume`\n",
             )?;
         }
         Ok(())

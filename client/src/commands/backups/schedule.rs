@@ -19,20 +19,16 @@ use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-#[derive(Args, Debug)]
-pub struct BackupsArgs {
-    #[command(subcommand)]
-    command: Option<BackupsCommand>,
-}
-
 #[derive(Subcommand, Debug)]
-enum BackupsCommand {
+pub enum BackupsCommand {
+    /// Show the schedule and the result of the last off-site backup
+    Status,
     /// Create or change the scheduled backup
     ///
     /// Flags that you omit keep their values. A new repository or new credentials are tested with a
     /// first backup.
     #[command(
-        after_help = "Examples:\n  bramble backups schedule --repository s3:https://s3.example.com/home --env-file restic.env --pause\n  bramble backups schedule --cron '30 4 * * *' --time-zone Europe/Berlin"
+        after_help = "Examples:\n  bramble backup schedule --repository s3:https://s3.example.com/home --env-file restic.env --pause\n  bramble backup schedule --cron '30 4 * * *' --time-zone Europe/Berlin"
     )]
     Schedule(Box<ScheduleArgs>),
     /// Take a backup now, and wait for it
@@ -48,7 +44,7 @@ enum BackupsCommand {
 }
 
 #[derive(Args, Debug)]
-struct ScheduleArgs {
+pub struct ScheduleArgs {
     #[command(flatten)]
     restic: RepositoryArgs,
     /// Read the passphrase that encrypts the cluster state from a file instead of prompting
@@ -79,7 +75,7 @@ struct ScheduleArgs {
 pub(in crate::commands) async fn run(
     client: &Client,
     global: &GlobalArgs,
-    args: BackupsArgs,
+    command: BackupsCommand,
 ) -> Result<u8> {
     let set_paused = async |paused| {
         client
@@ -89,16 +85,16 @@ pub(in crate::commands) async fn run(
             )
             .await
     };
-    let response = match args.command {
-        None => client.call(op::GetBackupSchedule::new()).await?,
-        Some(BackupsCommand::Schedule(args)) => schedule(client, &args).await?,
-        Some(BackupsCommand::Run) => back_up_now(client).await?,
-        Some(BackupsCommand::Ls) => return list(client, global).await.map(|()| 0),
-        Some(command @ (BackupsCommand::Pause | BackupsCommand::Resume)) => {
+    let response = match command {
+        BackupsCommand::Status => client.call(op::GetBackupSchedule::new()).await?,
+        BackupsCommand::Schedule(args) => schedule(client, &args).await?,
+        BackupsCommand::Run => back_up_now(client).await?,
+        BackupsCommand::Ls => return list(client, global).await.map(|()| 0),
+        BackupsCommand::Pause | BackupsCommand::Resume => {
             client.call(op::GetBackupSchedule::new()).await?;
             set_paused(matches!(command, BackupsCommand::Pause)).await?
         }
-        Some(BackupsCommand::Unschedule) => {
+        BackupsCommand::Unschedule => {
             client.call(op::RemoveBackupSchedule::new()).await?;
             note!("removed the schedule. The backups remain in the repository");
             return Ok(0);
@@ -151,7 +147,7 @@ async fn schedule(client: &Client, args: &ScheduleArgs) -> Result<ApiResponse<Ba
         return Ok(response);
     }
     unless_interrupted(back_up_now(client)).await.map_err(|error| {
-        anyhow!("{error:#}. The settings are saved; correct them with `bramble backups schedule`")
+        anyhow!("{error:#}. The settings are saved; correct them with `bramble backup schedule`")
     })
 }
 

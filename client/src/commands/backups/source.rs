@@ -64,7 +64,7 @@ impl Source {
             .into_iter()
             .rfind(|backup| id.is_none_or(|id| backup.id == id))
             .with_context(|| match id {
-                Some(id) => format!("the repository has no backup {id}. Run `bramble backups ls`"),
+                Some(id) => format!("the repository has no backup {id}. Run `bramble backup ls`"),
                 None => "the repository has no complete backup".into(),
             })?;
         let request =

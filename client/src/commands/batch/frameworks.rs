@@ -1,7 +1,8 @@
 //! `frameworks` and `roles`: Mesos frameworks, and how they share the cluster with apps and jobs.
 
 use crate::api::Client;
-use crate::commands::args::GlobalArgs;
+use crate::commands::args::{GlobalArgs, Names};
+use crate::commands::listings::{self, Kind};
 use crate::output::print;
 use crate::table::Table;
 use anyhow::Result;
@@ -9,14 +10,12 @@ use bramble_protocol::native::{Amounts, FrameworkTaskView, Quota, RoleUpdate, Ro
 use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
 
-#[derive(Args, Debug)]
-pub struct FrameworksArgs {
-    #[command(subcommand)]
-    command: Option<FrameworksCommand>,
-}
-
 #[derive(Subcommand, Debug)]
-enum FrameworksCommand {
+pub enum FrameworksCommand {
+    /// List frameworks
+    Ls,
+    /// Print the JSON of frameworks
+    Inspect(Names),
     /// List a framework's active and recent tasks
     Tasks {
         /// Framework name or id
@@ -31,31 +30,32 @@ enum FrameworksCommand {
         framework: Option<String>,
     },
     /// Remove a framework and kill its tasks
-    Teardown {
+    #[command(alias = "teardown")]
+    Rm {
         /// Framework name or id
         framework: String,
     },
 }
 
-#[derive(Args, Debug)]
-pub struct RolesArgs {
-    #[command(subcommand)]
-    command: Option<RolesCommand>,
-}
-
 #[derive(Subcommand, Debug)]
-enum RolesCommand {
+pub enum RolesCommand {
+    /// List roles with their weights, quotas and shares
+    Ls,
+    /// Print the JSON of roles
+    Inspect(Names),
     /// Change a role's weight, quota or mounts
+    #[command(visible_alias = "create")]
     Set(SetArgs),
     /// Remove a role's weight, quota and mounts
-    Reset {
+    #[command(alias = "reset")]
+    Rm {
         /// Role name
         role: String,
     },
 }
 
 #[derive(Args, Debug)]
-struct SetArgs {
+pub struct SetArgs {
     /// Role name
     role: String,
     #[command(flatten)]
@@ -104,9 +104,16 @@ fn cells(amounts: Amounts) -> [String; 2] {
     [amounts.cpus.to_string(), mib(amounts.mem)]
 }
 
-pub async fn frameworks(client: &Client, global: &GlobalArgs, args: FrameworksArgs) -> Result<u8> {
-    match args.command {
-        None => {
+pub async fn frameworks(
+    client: &Client,
+    global: &GlobalArgs,
+    command: FrameworksCommand,
+) -> Result<u8> {
+    match command {
+        FrameworksCommand::Inspect(args) => {
+            return listings::inspect(client, Kind::Framework, &args).await;
+        }
+        FrameworksCommand::Ls => {
             let Some(all) = global.print_or_parse(client.call(op::ListFrameworks::new()).await?)?
             else {
                 return Ok(0);
@@ -128,7 +135,7 @@ pub async fn frameworks(client: &Client, global: &GlobalArgs, args: FrameworksAr
             }
             table.sorted().print()?;
         }
-        Some(FrameworksCommand::Tasks { framework }) => {
+        FrameworksCommand::Tasks { framework } => {
             let Some(found) =
                 global.print_or_parse(client.call(op::GetFramework::new(&framework)).await?)?
             else {
@@ -150,7 +157,7 @@ pub async fn frameworks(client: &Client, global: &GlobalArgs, args: FrameworksAr
             }
             table.print()?;
         }
-        Some(FrameworksCommand::Kill { task, framework }) => {
+        FrameworksCommand::Kill { task, framework } => {
             if let Some(task) = global.print_or_parse(
                 client
                     .call(op::KillFrameworkTask::new().id(&task).framework(framework.as_deref()))
@@ -159,7 +166,7 @@ pub async fn frameworks(client: &Client, global: &GlobalArgs, args: FrameworksAr
                 print(&format!("killing task {} of framework {}\n", task.id, task.framework))?;
             }
         }
-        Some(FrameworksCommand::Teardown { framework }) => {
+        FrameworksCommand::Rm { framework } => {
             if let Some(removed) =
                 global.print_or_parse(client.call(op::TearDownFramework::new(&framework)).await?)?
             {
@@ -187,13 +194,14 @@ pub(crate) async fn explain(client: &Client, global: &GlobalArgs, id: &str) -> R
     Ok(true)
 }
 
-pub async fn roles(client: &Client, global: &GlobalArgs, args: RolesArgs) -> Result<u8> {
-    let (role, update) = match args.command {
-        None => {
+pub async fn roles(client: &Client, global: &GlobalArgs, command: RolesCommand) -> Result<u8> {
+    let (role, update) = match command {
+        RolesCommand::Inspect(args) => return listings::inspect(client, Kind::Role, &args).await,
+        RolesCommand::Ls => {
             return print_roles(global.print_or_parse(client.call(op::ListRoles::new()).await?)?);
         }
-        Some(RolesCommand::Reset { role }) => (role, RoleUpdate::default()),
-        Some(RolesCommand::Set(SetArgs { role, settings: new })) => {
+        RolesCommand::Rm { role } => (role, RoleUpdate::default()),
+        RolesCommand::Set(SetArgs { role, settings: new }) => {
             let current = client
                 .call(op::ListRoles::new())
                 .await?

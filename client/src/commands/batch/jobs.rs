@@ -2,9 +2,9 @@
 
 use super::runs;
 use crate::api::Client;
-use crate::commands::args::GlobalArgs;
+use crate::commands::args::{GlobalArgs, Names, for_each};
 use crate::commands::workloads::logs;
-use crate::output::{print, print_json};
+use crate::output::{print, print_json, report};
 use crate::table::{Table, age};
 use anyhow::{Context, Result, bail};
 use bramble_protocol::native::JobPatch;
@@ -13,6 +13,7 @@ use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use clap::{Args, Subcommand};
 use http::StatusCode;
+use std::io::{IsTerminal, stdout};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Maximum number of characters of a command shown in the job list.
@@ -26,7 +27,7 @@ pub struct JobsArgs {
 }
 
 #[derive(Subcommand, Debug)]
-pub enum JobCommand {
+pub enum JobAction {
     /// Run a job now and stream its output
     ///
     /// Exits with the job's exit code.
@@ -86,13 +87,10 @@ pub enum JobCommand {
         job: String,
     },
     /// Remove a job and kill its active runs
-    Rm {
-        #[arg(value_parser = crate::commands::args::name)]
-        job: String,
-    },
+    Rm(Names),
 }
 
-/// Runs `bramble jobs`.
+/// Runs `bramble job ls`.
 pub async fn list(client: &Client, global: &GlobalArgs, args: JobsArgs) -> Result<u8> {
     let jobs = client.call(op::ListJobs::new()).await?.parse()?;
     let visible = jobs.iter().filter(|job| args.all || !job.single);
@@ -169,9 +167,9 @@ fn format_time_until(time: &str) -> String {
 }
 
 /// Runs a `bramble job` subcommand.
-pub async fn run(client: &Client, global: &GlobalArgs, command: JobCommand) -> Result<u8> {
+pub async fn run(client: &Client, global: &GlobalArgs, command: JobAction) -> Result<u8> {
     match command {
-        JobCommand::Run { job, detach, arguments } => {
+        JobAction::Run { job, detach, arguments } => {
             let arguments = quoted(&arguments)?;
             let mut run = runs::start(
                 global,
@@ -188,46 +186,46 @@ pub async fn run(client: &Client, global: &GlobalArgs, command: JobCommand) -> R
             }
             Ok(0)
         }
-        JobCommand::History { job, filter } => history(client, global, &job, filter).await,
-        JobCommand::Logs { job, run, follow, tail } => {
+        JobAction::History { job, filter } => history(client, global, &job, filter).await,
+        JobAction::Logs { job, run, follow, tail } => {
             let task = task_of(client, &job, run.as_deref()).await?;
             logs::run(client, logs::LogsArgs::of_task(task, follow, tail)).await
         }
-        JobCommand::Show { job } => {
+        JobAction::Show { job } => {
             // Check that the job exists first, because the Chronos endpoint reports an unknown job
             // as a bad request.
             runs::details(client, &job).await?;
             print_json(&client.call(op::ChronosGetJob::new(&job)).await?.json)?;
             Ok(0)
         }
-        JobCommand::Disable { job } => set_disabled(client, global, &job, true).await,
-        JobCommand::Enable { job } => set_disabled(client, global, &job, false).await,
-        JobCommand::Kill { job } => {
+        JobAction::Disable { job } => set_disabled(client, global, &job, true).await,
+        JobAction::Enable { job } => set_disabled(client, global, &job, false).await,
+        JobAction::Kill { job } => {
             client.call(op::StopRuns::new(&job)).await?;
-            print("killed\n")?;
+            report(&format!("killed the runs of {job}"), "killed")?;
             Ok(0)
         }
-        JobCommand::Rm { job } => {
-            let before = client.call(op::ListJobs::new()).await?.parse()?;
-            client.call(op::RemoveJob::new(&job)).await?;
-            print("removed\n")?;
-            let was_dependent = |other: &&JobSummary| {
-                before.iter().any(|candidate| {
-                    candidate.name == other.name && candidate.parents.contains(&job)
-                })
-            };
-            for other in
-                client.call(op::ListJobs::new()).await?.parse()?.iter().filter(was_dependent)
-            {
-                print(&format!(
-                    "{} depended on this job and now starts {}\n",
-                    other.name,
-                    format_trigger(other)
-                ))?;
-            }
-            Ok(0)
-        }
+        JobAction::Rm(args) => for_each(&args.names, async |job| remove(client, job).await).await,
     }
+}
+
+async fn remove(client: &Client, job: &str) -> Result<u8> {
+    let before = client.call(op::ListJobs::new()).await?.parse()?;
+    client.call(op::RemoveJob::new(job)).await?;
+    report(&format!("removed job {job}"), "removed")?;
+    let was_dependent = |other: &&JobSummary| {
+        before.iter().any(|candidate| {
+            candidate.name == other.name && candidate.parents.iter().any(|parent| parent == job)
+        })
+    };
+    for other in client.call(op::ListJobs::new()).await?.parse()?.iter().filter(was_dependent) {
+        print(&format!(
+            "{} depended on this job and now starts {}\n",
+            other.name,
+            format_trigger(other)
+        ))?;
+    }
+    Ok(0)
 }
 
 async fn set_disabled(
@@ -243,6 +241,12 @@ async fn set_disabled(
         print(if disabled { "disabled\n" } else { "enabled\n" })?
     }
     Ok(0)
+}
+
+/// Returns the first group of digits of a run's UUID.
+fn short_id(run: &RunView) -> &str {
+    let uuid = run.id.rsplit(".instance-").next().unwrap_or_default();
+    uuid.split('-').next().unwrap_or_default()
 }
 
 async fn history(
@@ -288,7 +292,10 @@ async fn history(
     let mut rows = Vec::new();
     for (number, run) in runs {
         rows.extend(std::iter::from_fn(|| skipped.next_if(|(_, skip)| skip.due > run.due)));
-        rows.push(((number + 1).to_string(), run));
+        // Numbers change with each run, but scripts rely on them.
+        let label =
+            if stdout().is_terminal() { short_id(&run).into() } else { (number + 1).to_string() };
+        rows.push((label, run));
     }
     for (number, run) in rows.into_iter().chain(skipped) {
         table.row(vec![
@@ -371,6 +378,9 @@ async fn task_of(client: &Client, job: &str, run: Option<&str>) -> Result<String
     let selected = match run {
         // A pending run has no output.
         None => details.runs.into_iter().find(|run| run.task.is_some()),
+        Some(id) if details.runs.iter().any(|run| short_id(run) == id) => {
+            details.runs.into_iter().find(|run| short_id(run) == id)
+        }
         Some(run) => match run.parse::<usize>() {
             Ok(number) => details.runs.into_iter().nth(number.saturating_sub(1)),
             Err(_) => details.runs.into_iter().find(|candidate| candidate.id == run),

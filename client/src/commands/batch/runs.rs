@@ -37,7 +37,7 @@ pub async fn start(
         tokio::select! {
             response = &mut start => break response?,
             () = signals.received() => {
-                ensure!(!is_interrupted, "canceled, but the run may have started; see `bramble jobs`");
+                ensure!(!is_interrupted, "canceled, but the run may have started; see `bramble job ls`");
                 is_interrupted = true;
             }
         }

@@ -12,17 +12,13 @@ use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
 use std::io::{IsTerminal, stdout};
 
-#[derive(Args, Debug)]
-pub struct AgentsArgs {
-    #[command(subcommand)]
-    command: Option<AgentsCommand>,
-}
-
 #[derive(Subcommand, Debug)]
-enum AgentsCommand {
+pub enum AgentsCommand {
+    /// List the resources, attributes and roles of agents
+    Resources,
     /// Set an agent's attributes and roles
     ///
-    /// Example: `bramble agents set pi-1 rack=r1 --role gpu`
+    /// Example: `bramble node set pi-1 rack=r1 --role gpu`
     ///
     /// These values override the agent's startup settings and persist across restarts. Tasks whose
     /// constraints are no longer met are migrated, one per app at a time.
@@ -36,7 +32,7 @@ enum AgentsCommand {
 }
 
 #[derive(Args, Debug)]
-struct SetArgs {
+pub struct SetArgs {
     /// Agent name, ID or ID prefix
     #[arg(value_parser = crate::commands::args::name)]
     agent: String,
@@ -50,7 +46,7 @@ struct SetArgs {
 }
 
 #[derive(Args, Debug)]
-struct UnsetArgs {
+pub struct UnsetArgs {
     /// Agent name, ID or ID prefix
     #[arg(value_parser = crate::commands::args::name)]
     agent: String,
@@ -62,7 +58,7 @@ struct UnsetArgs {
 }
 
 #[derive(Args, Debug)]
-struct DevicesArgs {
+pub struct DevicesArgs {
     /// Agent name, ID or ID prefix [default: all agents]
     #[arg(value_parser = crate::commands::args::name)]
     agent: Option<String>,
@@ -75,16 +71,16 @@ fn attribute(text: &str) -> Result<(String, String), String> {
     }
 }
 
-pub async fn run(client: &Client, global: &GlobalArgs, args: AgentsArgs) -> Result<u8> {
-    let (agent, patch) = match args.command {
-        None => return list(client, global).await,
-        Some(AgentsCommand::Devices(args)) => return devices(client, global, args.agent).await,
-        Some(AgentsCommand::Set(args)) => {
+pub async fn run(client: &Client, global: &GlobalArgs, command: AgentsCommand) -> Result<u8> {
+    let (agent, patch) = match command {
+        AgentsCommand::Resources => return list(client, global).await,
+        AgentsCommand::Devices(args) => return devices(client, global, args.agent).await,
+        AgentsCommand::Set(args) => {
             let attributes = args.attributes.into_iter().map(|(name, value)| (name, Some(value)));
             let roles = (!args.roles.is_empty()).then_some(args.roles);
             (args.agent, AgentPatch { attributes: attributes.collect(), roles })
         }
-        Some(AgentsCommand::Unset(args)) => {
+        AgentsCommand::Unset(args) => {
             let attributes = args.attributes.into_iter().map(|name| (name, None));
             let roles = args.roles.then(Vec::new);
             (args.agent, AgentPatch { attributes: attributes.collect(), roles })

@@ -76,7 +76,7 @@ fn duplicate_name_notes(masters: &[MasterView]) -> String {
         let short_id: String = master.id.chars().take(ID_CHARS).collect();
         text.push_str(&format!(
             "\n{short_id}: another node is also named {}. Reinstalling a node leaves its old \
-             entry behind; remove that by ID with `bramble rm-node`\n",
+             entry behind; remove that by ID with `bramble node rm`\n",
             master.name
         ));
     }

@@ -8,3 +8,4 @@ pub(super) mod network;
 pub(super) mod nodes;
 pub(super) mod settings;
 pub(super) mod status;
+pub mod version;

@@ -21,7 +21,6 @@ const LISTED_MAX: usize = 4;
 #[derive(Subcommand, Debug)]
 pub enum NetworkCommand {
     /// List networks
-    #[command(visible_alias = "list")]
     Ls {
         /// Print only the names
         #[arg(short, long)]
@@ -32,7 +31,6 @@ pub enum NetworkCommand {
     /// Print the JSON of networks, with the address and DNS names of each task
     Inspect(NamesArgs),
     /// Remove networks that no app, pod or job uses
-    #[command(visible_alias = "remove")]
     Rm {
         #[command(flatten)]
         networks: NamesArgs,

@@ -1,11 +1,14 @@
 //! `load` and `images`: upload, list and remove container images.
 
+use crate::api::ApiResponse;
 use crate::api::{Body, Client};
-use crate::commands::args::GlobalArgs;
+use crate::commands::args::{GlobalArgs, Names, for_each};
+use crate::commands::listings::{self, Kind};
 use crate::output::{note, print, print_json};
 use crate::table::{Table, age, size};
 use anyhow::{Context, Result, bail};
 use bramble_protocol::native::{ImageView, LoadLine};
+use bramble_protocol::native::{PullPolicy, PullRequest};
 use bramble_protocol::operations as op;
 use bytes::{Bytes, BytesMut};
 use clap::{Args, Subcommand};
@@ -13,6 +16,8 @@ use futures_util::StreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use indicatif::{ProgressBar, ProgressStyle};
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use thiserror::Error;
@@ -32,7 +37,11 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 #[derive(Args, Debug)]
 pub struct LoadArgs {
     /// Image archive (plain, gzip, zstd, bzip2 or xz). Use `-` for standard input
+    #[arg(default_value = "-")]
     file: PathBuf,
+    /// The same as FILE, as in `docker load`
+    #[arg(short, long, value_name = "FILE", conflicts_with = "file")]
+    input: Option<PathBuf>,
     /// Additional name and tag for the image
     #[arg(long, value_name = "NAME[:TAG]", value_parser = crate::commands::args::name)]
     name: Option<String>,
@@ -41,19 +50,27 @@ pub struct LoadArgs {
     agent: Option<String>,
 }
 
-#[derive(Args, Debug)]
-pub struct ImagesArgs {
-    #[command(subcommand)]
-    command: Option<ImagesCommand>,
-}
-
 #[derive(Subcommand, Debug)]
-enum ImagesCommand {
+pub enum ImagesCommand {
+    /// List images
+    Ls,
+    /// Print the JSON of images
+    Inspect(Names),
+    /// Load an image from a `docker save` or OCI archive
+    #[command(
+        visible_alias = "create",
+        after_help = "Examples:\n  docker save web | bramble image load\n  bramble image load web.tar"
+    )]
+    Load(LoadArgs),
+    /// Look up the current images of tags
+    ///
+    /// New apps and `bramble app update` then use these images. A node downloads an image when it first runs it.
+    Pull(Names),
     /// Remove an image from all nodes
     Rm {
-        /// Image name, as shown by `bramble images` or used in an app
-        #[arg(value_parser = crate::commands::args::name)]
-        name: String,
+        /// Image names, as shown by `bramble image ls` or used in an app
+        #[arg(required = true, value_name = "NAME", value_parser = crate::commands::args::name)]
+        names: Vec<String>,
         /// Remove the image even if apps use it; their next tasks must pull it from a registry
         #[arg(long)]
         force: bool,
@@ -62,7 +79,11 @@ enum ImagesCommand {
     Prune,
 }
 
-pub async fn load(client: &Client, global: &GlobalArgs, args: LoadArgs) -> Result<u8> {
+async fn load(client: &Client, global: &GlobalArgs, mut args: LoadArgs) -> Result<u8> {
+    args.file = args.input.take().unwrap_or(args.file);
+    if args.file.as_os_str() == "-" && std::io::stdin().is_terminal() {
+        bail!("name an archive, or pipe one into this command");
+    }
     let images = load_with_retries(client, &args).await?;
     if global.json {
         print_json(&serde_json::to_value(&images)?)?;
@@ -80,7 +101,8 @@ pub(crate) async fn load_archive(
     file: PathBuf,
     name: &str,
 ) -> Result<Vec<ImageView>> {
-    load_with_retries(client, &LoadArgs { file, name: Some(name.into()), agent: None }).await
+    load_with_retries(client, &LoadArgs { file, input: None, name: Some(name.into()), agent: None })
+        .await
 }
 
 async fn load_with_retries(client: &Client, args: &LoadArgs) -> Result<Vec<ImageView>> {
@@ -193,14 +215,42 @@ pub(crate) async fn follow(
     bail!("upload interrupted, nothing was stored")
 }
 
-pub async fn run(client: &Client, global: &GlobalArgs, args: ImagesArgs) -> Result<u8> {
-    let response = match args.command {
-        None => return list(client, global).await,
-        Some(ImagesCommand::Rm { name, force }) => {
-            client.call(op::RemoveImage::new(&name).force(force)).await?
+pub async fn run(client: &Client, global: &GlobalArgs, command: ImagesCommand) -> Result<u8> {
+    match command {
+        ImagesCommand::Inspect(args) => listings::inspect(client, Kind::Image, &args).await,
+        ImagesCommand::Ls => list(client, global).await,
+        ImagesCommand::Load(args) => load(client, global, args).await,
+        ImagesCommand::Pull(args) => pull(client, global, args.names).await,
+        ImagesCommand::Rm { names, force } => {
+            for_each(&names, async |name| {
+                report_removed(global, client.call(op::RemoveImage::new(name).force(force)).await?)
+            })
+            .await
         }
-        Some(ImagesCommand::Prune) => client.call(op::PruneImages::new()).await?,
-    };
+        ImagesCommand::Prune => report_removed(global, client.call(op::PruneImages::new()).await?),
+    }
+}
+
+async fn pull(client: &Client, global: &GlobalArgs, images: Vec<String>) -> Result<u8> {
+    let request = PullRequest { images, policy: PullPolicy::Always, dry_run: false };
+    let response = client.send(op::ResolveImages::new(), &request).await?;
+    let has_failed = response.parse()?.iter().any(|image| image.error.is_some());
+    for found in global.print_or_parse(response)?.unwrap_or_default() {
+        match (found.error, found.digest) {
+            (Some(error), _) => note!("bramble: {}: {error}", found.image),
+            (None, Some(digest)) => print(&format!("{} is {digest}\n", found.image))?,
+            (None, None) => {
+                print(&format!("{} was loaded, so no registry was asked\n", found.image))?
+            }
+        }
+    }
+    Ok(has_failed.into())
+}
+
+fn report_removed(
+    global: &GlobalArgs,
+    response: ApiResponse<BTreeMap<String, Vec<String>>>,
+) -> Result<u8> {
     let Some(removed) = global.print_or_parse(response)? else { return Ok(0) };
     if removed.is_empty() {
         print("no unused images\n")?;

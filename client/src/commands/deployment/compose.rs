@@ -120,7 +120,7 @@ pub async fn run(
             let services = services.selected().services;
             return Box::pin(down(client, &source, &services, volumes, remove_orphans)).await;
         }
-        ComposeCommand::Ps { args, services, format } => {
+        ComposeCommand::Ps { args, services } => {
             let Deployed { mut apps, others, .. } = deployed(client, &source, &args.names).await?;
             apps.extend(others.into_iter().filter(|_| args.names.is_empty()).map(|(app, _)| app));
             if services {
@@ -129,8 +129,8 @@ pub async fn run(
                     shown.filter_map(|app| Some(format!("{}\n", app.id.rsplit('/').next()?)));
                 return print(&names.collect::<String>()).map(|()| 0);
             }
-            let json = global.json || format.as_deref() == Some("json");
-            return ps::list(client, json, &args, |id| apps.iter().any(|app| app.id == id)).await;
+            return ps::list(client, global.json, &args, |id| apps.iter().any(|app| app.id == id))
+                .await;
         }
         ComposeCommand::Logs { options, services, .. } => {
             let apps = deployed(client, &source, &services.services).await?.apps;

@@ -44,9 +44,6 @@ pub(super) enum ComposeCommand {
         /// Print only the names of the services
         #[arg(long)]
         services: bool,
-        /// `json` is the same as --json
-        #[arg(long, value_parser = ["table", "json"])]
-        format: Option<String>,
     },
     /// Print the logs of services
     Logs {

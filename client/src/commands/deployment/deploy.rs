@@ -45,9 +45,15 @@ pub async fn run(client: &Client, global: &GlobalArgs, mut args: DeployArgs) -> 
         Definition::Jobs(jobs) => job_files::deploy(client, global, jobs).await,
         _ => {
             let submitted = submit(client, definition, &args.project).await?;
-            let code =
-                wait::report(client, global, &submitted.response, &submitted.pending(), &args.wait)
-                    .await?;
+            let code = wait::report(
+                client,
+                global,
+                &submitted.response,
+                &submitted.pending(),
+                &args.wait,
+                &[&["deploying"], &submitted.pending()[..]].concat().join(" "),
+            )
+            .await?;
             submitted.finish(client).await;
             Ok(code)
         }

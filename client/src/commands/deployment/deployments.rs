@@ -2,7 +2,8 @@
 
 use super::rollouts;
 use crate::api::Client;
-use crate::commands::args::GlobalArgs;
+use crate::commands::args::{GlobalArgs, Names};
+use crate::commands::listings::{self, Kind};
 use crate::output::{print, print_json};
 use crate::table::Table;
 use anyhow::Result;
@@ -10,20 +11,24 @@ use bramble_protocol::native::DeploymentView;
 use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
 
-#[derive(Args, Debug)]
-pub struct DeploymentsArgs {
-    #[command(subcommand)]
-    command: Option<DeploymentsCommand>,
-}
-
 #[derive(Subcommand, Debug)]
-enum DeploymentsCommand {
+pub enum DeploymentsCommand {
+    /// List deployments in progress
+    Ls,
+    /// Print the JSON of deployments
+    Inspect(Names),
+    /// Promote a canary or blue/green deployment
+    Promote(super::rollouts::DecisionArgs),
+    /// Abort a canary or blue/green deployment
+    ///
+    /// The old version keeps running.
+    Withdraw(super::rollouts::DecisionArgs),
     /// Cancel a deployment and roll back its changes
     Rm(RemoveArgs),
 }
 
 #[derive(Args, Debug)]
-struct RemoveArgs {
+pub struct RemoveArgs {
     /// Deployment ID, or the ID of one of its apps
     #[arg(value_name = "ID|APP", value_parser = crate::commands::args::name)]
     name: String,
@@ -32,10 +37,19 @@ struct RemoveArgs {
     force: bool,
 }
 
-pub async fn run(client: &Client, global: &GlobalArgs, args: DeploymentsArgs) -> Result<u8> {
-    if let Some(DeploymentsCommand::Rm(args)) = args.command {
-        return remove(client, global, args).await;
+pub async fn run(client: &Client, global: &GlobalArgs, command: DeploymentsCommand) -> Result<u8> {
+    match command {
+        DeploymentsCommand::Inspect(args) => {
+            listings::inspect(client, Kind::Deployment, &args).await
+        }
+        DeploymentsCommand::Ls => list(client, global).await,
+        DeploymentsCommand::Promote(args) => super::rollouts::promote(client, global, args).await,
+        DeploymentsCommand::Withdraw(args) => super::rollouts::withdraw(client, global, args).await,
+        DeploymentsCommand::Rm(args) => remove(client, global, args).await,
     }
+}
+
+async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
     let all = client.call(op::ListDeployments::new()).await?.parse()?;
     if global.json {
         print_json(&serde_json::to_value(&all)?)?;

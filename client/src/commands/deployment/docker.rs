@@ -130,7 +130,8 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<
         response => response?,
     };
     let wait = WaitArgs::until(<_>::default());
-    let code = wait::report(client, global, &response, &[id], &wait).await?;
+    let code =
+        wait::report(client, global, &response, &[id], &wait, &format!("deploying {id}")).await?;
     if !global.json {
         for Task { host, ports, .. } in client.app(id).await?.parse()?.app.unwrap_or_default().tasks
         {

@@ -31,7 +31,15 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: RollbackArgs) -> Re
     let update = json!({ "version": target.version });
     let response = client.update_app(&args.app, &update, args.force).await?;
     note!("{}", render(&args.app, &target));
-    wait::report(client, global, &response, &[&args.app], &args.wait).await
+    wait::report(
+        client,
+        global,
+        &response,
+        &[&args.app],
+        &args.wait,
+        &format!("rolling back {}", args.app),
+    )
+    .await
 }
 
 fn render(app: &str, target: &RollbackTargetView) -> String {

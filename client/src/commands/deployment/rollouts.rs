@@ -38,16 +38,24 @@ async fn send_decision(
 ) -> Result<u8> {
     let all = client.call(op::ListDeployments::new()).await?.parse()?;
     let deployment = find_deployment(&all, &args.name)?;
-    let route: op::Route = match decision {
+    let (verb, route): (_, op::Route) = match decision {
         Decision::Promote => {
             check_promotable(deployment, &args.name)?;
-            op::PromoteDeployment::new(&deployment.id).into()
+            ("promoting", op::PromoteDeployment::new(&deployment.id).into())
         }
-        Decision::Withdraw => op::WithdrawDeployment::new(&deployment.id).into(),
+        Decision::Withdraw => ("withdrawing", op::WithdrawDeployment::new(&deployment.id).into()),
     };
     let response = client.marathon(route, None).await?;
     let apps: Vec<&str> = deployment.apps.iter().map(|app| app.app.as_str()).collect();
-    wait::report(client, global, &response, &apps, &args.wait).await
+    wait::report(
+        client,
+        global,
+        &response,
+        &apps,
+        &args.wait,
+        &format!("{verb} {}", apps.join(", ")),
+    )
+    .await
 }
 
 /// Finds the deployment whose ID is `name`, or else the deployment that changes the app `name`.
@@ -136,7 +144,7 @@ mod tests {
         assert_eq!(
             lines,
             ["/g/a: canary awaiting promotion, 1/1 new and 8/9 old instances ready. Run \
-                 `bramble promote g/a` to continue or `bramble withdraw g/a` to roll back"]
+                 `bramble deployment promote g/a` to continue or `bramble deployment withdraw g/a` to roll back"]
         );
         assert!(
             promotion_prompts(&view("d", "/a", "green-waiting"))[0]

@@ -199,7 +199,7 @@ async fn update_in_order(
         if started.may_migrate_data && !args.rollback {
             return Err(anyhow!(
                 "{error:#}\nThe image was not rolled back, because it may have migrated the data. To return to the old \
-                 image, run `bramble rollback {id} {previous} --force`. If the data must return too, {data}"
+                 image, run `bramble app rollback {id} {previous} --force`. If the data must return too, {data}"
             ));
         }
         // The leader rolls back by itself after its own time limit.

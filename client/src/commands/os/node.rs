@@ -148,7 +148,7 @@ impl NodeUpdate<'_> {
             apps => format!("; stopped until then: {}", apps.join(", ")),
         };
         self.report(&format!(
-            "stays drained until `bramble undrain {}`{stopped_apps_note}",
+            "stays drained until `bramble node undrain {}`{stopped_apps_note}",
             self.host
         ));
         Ok(())
@@ -163,7 +163,7 @@ impl NodeUpdate<'_> {
     /// Returns a hint to undrain the node if this update left it drained, or else an empty string.
     pub fn stays_drained(&self) -> String {
         if self.stage.drained.load(Ordering::Relaxed) {
-            format!(". The node remains drained; run `bramble undrain {}`", self.host)
+            format!(". The node remains drained; run `bramble node undrain {}`", self.host)
         } else {
             String::new()
         }

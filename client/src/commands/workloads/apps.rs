@@ -3,14 +3,14 @@
 
 use super::groups::{self, Action, previous_count};
 use super::{names, pods};
-use crate::api::marathon::App;
+use crate::api::marathon::{App, StepKind};
 use crate::api::{Client, ClientError};
 use crate::commands::args::GlobalArgs;
 use crate::commands::cluster::network;
 use crate::commands::data::project_files::remove_unused_files;
 use crate::commands::data::volumes;
 use crate::commands::wait::{self, WaitArgs};
-use crate::output::{print, print_json};
+use crate::output::{print, print_json, report};
 use crate::table::Table;
 use anyhow::{Result, bail};
 use bramble_core::model::{AppId, LABEL_LIFECYCLE};
@@ -22,9 +22,9 @@ use serde_json::json;
 
 #[derive(Args, Debug)]
 pub struct AppArgs {
-    /// App ID (the leading slash is optional), or the name of a project
-    #[arg(value_parser = crate::commands::args::name)]
-    app: String,
+    /// App IDs (the leading slash is optional), or names of projects
+    #[arg(required = true, value_name = "APP", value_parser = crate::commands::args::name)]
+    pub(crate) names: Vec<String>,
     /// Override a deployment in progress
     #[arg(long)]
     force: bool,
@@ -35,7 +35,7 @@ pub struct AppArgs {
 #[derive(Args, Debug)]
 pub struct RemoveArgs {
     #[command(flatten)]
-    pub(crate) app: AppArgs,
+    pub(crate) apps: AppArgs,
     /// Delete persistent volume data now instead of retaining it for 7 days. With --group, also
     /// delete the named volumes of the Compose project
     #[arg(long)]
@@ -55,16 +55,6 @@ pub struct ScaleArgs {
     force: bool,
     #[command(flatten)]
     wait: WaitArgs,
-}
-
-impl AppArgs {
-    fn scaled_to(self, instances: u32) -> ScaleArgs {
-        ScaleArgs { app: Scale { app: self.app, instances }, force: self.force, wait: self.wait }
-    }
-
-    pub fn app(&self) -> &str {
-        &self.app
-    }
 }
 
 impl ScaleArgs {
@@ -156,7 +146,8 @@ pub async fn scale(client: &Client, global: &GlobalArgs, args: ScaleArgs) -> Res
     }
     let update = json!({ "instances": args.app.instances });
     let response = client.update_app(&args.app.app, &update, args.force).await?;
-    wait::report(client, global, &response, &[&args.app.app], &args.wait).await
+    let change = format!("scaling {} to {}", args.app.app, args.app.instances);
+    wait::report(client, global, &response, &[&args.app.app], &args.wait, &change).await
 }
 
 /// `stop`, `start` and `restart`, for an app, a pod or a project.
@@ -164,40 +155,79 @@ pub async fn control(
     client: &Client,
     global: &GlobalArgs,
     action: Action,
-    mut args: AppArgs,
+    name: &str,
+    args: &AppArgs,
 ) -> Result<u8> {
-    let apps = names::resolve(client, &args.app).await?;
+    let apps = names::resolve(client, name).await?;
     // Only their own `stop` can lock stopped services.
     let is_stopped = |app: &App| app.instances == 0 && app.labels.contains_key(LABEL_LIFECYCLE);
-    args.force |= !apps.is_empty() && apps.iter().all(is_stopped);
-    match &apps[..] {
-        [] => {}
-        [app] => args.app.clone_from(&app.id),
+    let mut force = args.force || (!apps.is_empty() && apps.iter().all(is_stopped));
+    let verb = match action {
+        Action::Stop => "stopping",
+        Action::Start => "starting",
+        Action::Restart => "restarting",
+    };
+    let id = match &apps[..] {
+        [] => name,
+        [app] => &app.id,
         _ => {
-            let ids: Vec<&str> = apps.iter().map(|app| app.id.as_str()).collect();
-            let summary = json!({ "apps": ids });
-            groups::apply(client, action, apps, args.force, &args.wait).await?;
+            let ids = Vec::from_iter(apps.iter().map(|app| app.id.clone()));
+            groups::apply(client, action, apps, force, &args.wait).await?;
             return match (global.json, args.wait.wait) {
-                (true, _) => print_json(&summary),
-                (false, true) => print("done\n"),
-                (false, false) => print("accepted\n"),
+                (true, _) => print_json(&json!({ "apps": ids })),
+                (false, true) => report(&format!("{verb} {}: done", ids.join(", ")), "done"),
+                (false, false) => report(&format!("{verb} {}", ids.join(", ")), "accepted"),
             }
             .map(|()| 0);
         }
-    }
+    };
     let instances = match action {
-        Action::Stop => 0,
-        Action::Start => u32::try_from(previous_count(client, &args.app).await?)?,
+        Action::Stop => {
+            force |= is_only_scaling(client, id).await;
+            0
+        }
+        Action::Start => u32::try_from(previous_count(client, id).await?)?,
         Action::Restart => {
-            let response = client.restart_app(&args.app, args.force).await?;
-            return wait::report(client, global, &response, &[&args.app], &args.wait).await;
+            let response = client.restart_app(id, force).await?;
+            return wait::report(
+                client,
+                global,
+                &response,
+                &[id],
+                &args.wait,
+                &format!("{verb} {id}"),
+            )
+            .await;
         }
     };
-    scale(client, global, args.scaled_to(instances)).await
+    scale(
+        client,
+        global,
+        ScaleArgs { app: Scale { app: id.into(), instances }, force, wait: args.wait },
+    )
+    .await
 }
 
-pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
-    let RemoveArgs { app: AppArgs { app, wait, .. }, volumes, group } = args;
+/// Returns whether a deployment does nothing but add or remove instances of this app, so that stopping it discards no change.
+async fn is_only_scaling(client: &Client, name: &str) -> bool {
+    let id = format!("/{}", name.trim_matches('/'));
+    let all = client.deployments().await.ok().and_then(|response| response.parse().ok());
+    all.iter().flatten().any(|deployment| {
+        let mut actions = deployment.steps.iter().flat_map(|step| &step.actions);
+        deployment.affected_apps == [id.as_str()]
+            && actions.all(|step| {
+                matches!(step.action, StepKind::StartApplication | StepKind::ScaleApplication)
+            })
+    })
+}
+
+pub async fn remove(
+    client: &Client,
+    global: &GlobalArgs,
+    app: &str,
+    args: &RemoveArgs,
+) -> Result<u8> {
+    let &RemoveArgs { apps: AppArgs { wait, .. }, volumes, group } = args;
 
     if group && app.trim_matches('/').is_empty() {
         bail!("cannot remove the root group. Specify a subgroup");
@@ -216,17 +246,17 @@ pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> R
     // Removal is always forced, as in Marathon, because users often remove an app whose deployment
     // is stuck.
     let response = if group {
-        client.remove_group(&app, volumes).await
+        client.remove_group(app, volumes).await
     } else {
-        client.remove_app(&app, volumes).await
+        client.remove_app(app, volumes).await
     };
     let code = match response {
         Err(error) if group => return Err(error.into()),
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
-            let removed = pods::remove(client, global, &app, volumes, &wait).await?;
+            let removed = pods::remove(client, global, app, volumes, &wait).await?;
             match removed {
                 Some(code) => code,
-                None if client.group(&app).await.is_ok() => {
+                None if client.group(app).await.is_ok() => {
                     bail!(
                         "{app} is a group. Use `bramble rm --group {app}` to remove it and \
                          everything in it"
@@ -235,16 +265,18 @@ pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> R
                 None => return Err(error.into()),
             }
         }
-        response => wait::report(client, global, &response?, &[], &wait).await?,
+        response => {
+            wait::report(client, global, &response?, &[], &wait, &format!("removing {app}")).await?
+        }
     };
     if removes_named {
-        volumes::remove_unused(client, |volume| volumes::is_of_project(volume, &app)).await?;
+        volumes::remove_unused(client, |volume| volumes::is_of_project(volume, app)).await?;
     }
     if group && volumes {
         remove_unused_files(client, app.trim_matches('/'), "").await;
     }
     if !global.json && !volumes && !group {
-        match volumes::retention_notice(client, &app).await {
+        match volumes::retention_notice(client, app).await {
             Ok(notice) => print(&notice)?,
             // A user who may remove the app may lack permission to list volumes.
             Err(error) if is_forbidden(&error) => {}

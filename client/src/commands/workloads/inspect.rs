@@ -1,7 +1,9 @@
 //! `inspect`: prints the JSON of an app, pod, job, node or network.
 
 use crate::api::{Client, ClientError};
+use crate::commands::args::for_each;
 use crate::commands::cluster::nodes;
+use crate::commands::listings;
 use crate::output::print_json;
 use anyhow::{Result, bail};
 use bramble_protocol::operations as op;
@@ -34,22 +36,37 @@ pub async fn run(client: &Client, InspectArgs { name }: InspectArgs) -> Result<u
             Err(error) => return Err(error.into()),
         }
     }
-    let is_named = |node: &nodes::Node| node.name == name || node.id.starts_with(&name);
-    let mut matches: Vec<_> = nodes::fetch(client).await?.into_iter().filter(is_named).collect();
-    if matches.iter().any(|node| node.name == name) {
-        matches.retain(|node| node.name == name);
+    if let Some(node) = find_node(client, &name).await? {
+        return print_json(&node).map(|()| 0);
     }
-    match matches.as_slice() {
-        [node] => print_json(&serde_json::to_value(node)?).map(|()| 0),
-        [] => match client.call(op::GetNetwork::new(&name)).await {
-            Ok(network) => print_json(&network.json).map(|()| 0),
-            Err(error) if error.status().is_some_and(is_no_match) => {
-                bail!("no app, pod, job, node or network is named {name}")
-            }
-            Err(error) => Err(error.into()),
-        },
-        _ => bail!("{name} matches several nodes. Use an ID from `bramble nodes`"),
+    match client.call(op::GetNetwork::new(&name)).await {
+        Ok(network) => print_json(&network.json).map(|()| 0),
+        Err(error) if error.status().is_some_and(is_no_match) => {
+            let suggestion = listings::Kind::App.suggestion(client, &name).await;
+            bail!("no app, pod, job, node or network is named {name}{suggestion}")
+        }
+        Err(error) => Err(error.into()),
     }
+}
+
+pub async fn nodes(client: &Client, names: &[String]) -> Result<u8> {
+    for_each(names, async |name| match find_node(client, name).await? {
+        Some(node) => print_json(&node).map(|()| 0),
+        None => {
+            bail!("no node is named {name}{}", listings::Kind::Node.suggestion(client, name).await)
+        }
+    })
+    .await
+}
+
+async fn find_node(client: &Client, name: &str) -> Result<Option<Value>> {
+    let mut matches = nodes::fetch(client).await?;
+    let is_name = matches.iter().any(|node| node.name == name);
+    matches.retain(|node| if is_name { node.name == name } else { node.id.starts_with(name) });
+    if matches.len() > 1 {
+        bail!("{name} matches several nodes. Use an ID from `bramble node ls`");
+    }
+    Ok(matches.pop().map(serde_json::to_value).transpose()?)
 }
 
 async fn fetch(client: &Client, kind: Kind, id: &str) -> Result<Option<Value>, ClientError> {

@@ -24,7 +24,7 @@ const TAIL_ALL: u32 = u32::MAX;
 /// shifts its offsets.
 const RESUME_BYTES_MAX: usize = 4 << 20;
 /// Number of instance ID characters shown in a line prefix.
-const INSTANCE_CHARS: usize = 6;
+pub(super) const INSTANCE_CHARS: usize = 6;
 
 #[derive(Args, Clone, Debug)]
 pub struct LogsArgs {

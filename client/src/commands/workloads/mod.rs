@@ -11,5 +11,6 @@ pub(super) mod names;
 pub(super) mod not_found_hints;
 pub(super) mod pods;
 pub(super) mod ps;
+mod ps_filter;
 pub(super) mod stale;
 pub(super) mod versions;

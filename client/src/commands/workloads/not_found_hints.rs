@@ -2,12 +2,20 @@
 
 use crate::api::marathon::Group;
 use crate::api::{Client, ClientError};
-use anyhow::Error;
+use crate::commands::listings::Kind;
+use anyhow::{Error, Result};
 use bramble_protocol::operations as op;
 use http::StatusCode;
 
 /// Replaces an "app not found" error with a hint if `name` is another kind of object.
-pub async fn with_hint(client: &Client, name: &str, error: Error) -> Error {
+pub async fn explained(client: &Client, name: &str, result: Result<u8>) -> Result<u8> {
+    match result {
+        Err(error) => Err(Box::pin(with_hint(client, name, error)).await),
+        success => success,
+    }
+}
+
+async fn with_hint(client: &Client, name: &str, error: Error) -> Error {
     let status = error.downcast_ref::<ClientError>().and_then(ClientError::status);
     if status != Some(StatusCode::NOT_FOUND) {
         return error;
@@ -28,12 +36,16 @@ pub async fn with_hint(client: &Client, name: &str, error: Error) -> Error {
     with_job_hint(client, name, error).await
 }
 
-/// Replaces a "not found" error for an app or task with a hint if `name` is a job.
+/// Replaces a "not found" error for an app or task with a hint if `name` is a job or a typo.
 pub async fn with_job_hint(client: &Client, name: &str, error: Error) -> Error {
     let status = StatusCode::NOT_FOUND;
     let unknown = error.downcast_ref::<ClientError>().and_then(ClientError::status) == Some(status);
-    if !unknown || client.call(op::GetJob::new(name)).await.is_err() {
+    if !unknown {
         return error;
+    }
+    if client.call(op::GetJob::new(name)).await.is_err() {
+        let suggestion = Kind::App.suggestion(client, name).await;
+        return ClientError::Refused { status, message: format!("{error:#}{suggestion}") }.into();
     }
     let message = format!(
         "{name} is a job. Use `bramble job logs {name}`, `bramble job rm {name}`, or see `bramble job --help`"

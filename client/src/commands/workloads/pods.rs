@@ -14,14 +14,14 @@ use std::time::{Duration, Instant};
 /// Response header with the ID of the deployment that a request started.
 const DEPLOYMENT_HEADER: &str = "Marathon-Deployment-Id";
 
-/// Runs `bramble pods`.
+/// Runs `bramble pod ls`.
 pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
     let Some(statuses) = global.print_or_parse(client.pod_statuses().await?)? else { return Ok(0) };
     table(&statuses).sorted().print()?;
     Ok(0)
 }
 
-/// Renders the pod table for `bramble apps`. Returns `None` if there are no pods.
+/// Renders the pod table for `bramble app ls`. Returns `None` if there are no pods.
 pub async fn render_for_app_list(client: &Client) -> Result<Option<String>> {
     let statuses = client.pod_statuses().await?.parse()?;
     Ok((!statuses.is_empty()).then(|| table(&statuses).render()))

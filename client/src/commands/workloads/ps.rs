@@ -1,6 +1,7 @@
 //! `ps`: lists tasks and their nodes, and with `--all` also tasks that exited.
 
 use super::apps::port_list;
+use super::ps_filter::{Filter, TaskFacts};
 use super::{pods, stale};
 use crate::api::Client;
 use crate::api::marathon::Task;
@@ -16,7 +17,10 @@ use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use clap::Args;
 use std::collections::BTreeMap;
+use std::io::{IsTerminal, stdout};
 use std::time::{SystemTime, UNIX_EPOCH};
+
+const COLUMNS_MAX: usize = 100;
 
 #[derive(Args, Debug)]
 pub struct PsArgs {
@@ -30,6 +34,15 @@ pub struct PsArgs {
     /// projects that have no task
     #[arg(short, long)]
     pub(crate) all: bool,
+    /// Show only tasks with `name=TEXT` in their app's ID, or with this `status=`, `health=` or `node=` (repeatable)
+    #[arg(long, value_name = "KEY=VALUE", value_parser = Filter::parse)]
+    filter: Vec<Filter>,
+    /// Show complete IDs and all columns, as in a pipe
+    #[arg(long, alias = "wide")]
+    no_trunc: bool,
+    /// Output format
+    #[arg(long, value_parser = ["table", "json"])]
+    format: Option<String>,
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u8> {
@@ -61,9 +74,22 @@ pub async fn list(
     args: &PsArgs,
     is_shown: impl Fn(&str) -> bool,
 ) -> Result<u8> {
+    let json = json || args.format.as_deref() == Some("json");
     let mut response = client.tasks().await?;
+    let names = if args.filter.is_empty() && (json || args.quiet) {
+        BTreeMap::new()
+    } else {
+        names(client).await
+    };
+    let matches = |app: &str, status: &str, health: &str, node: &str| {
+        TaskFacts { app, status, health, node }.pass(&args.filter)
+    };
+    let mut selected = response.parse()?.tasks.into_iter().map(|task| {
+        let node = names.get(&task.slave_id).map_or("", String::as_str);
+        is_shown(&task.app_id) && matches(&task.app_id, &state(&task), health(&task), node)
+    });
     if let Some(tasks) = response.json["tasks"].as_array_mut() {
-        tasks.retain(|task| is_shown(task["appId"].as_str().unwrap_or_default()));
+        tasks.retain(|_| selected.next().unwrap_or_default());
     }
     if args.quiet {
         return print(
@@ -77,7 +103,7 @@ pub async fn list(
     }
     let mut exited =
         if args.all { client.call(op::ListExitedTasks::new()).await?.parse()? } else { Vec::new() };
-    exited.retain(|exit| is_shown(&exit.app));
+    exited.retain(|exit| is_shown(&exit.app) && matches(&exit.app, "exited", "-", &exit.host));
     let mut of_frameworks =
         if stale.is_some() { Vec::new() } else { client.visible_framework_tasks(None).await };
     of_frameworks.retain(|task| is_shown(&task.framework) || is_shown(&task.id));
@@ -86,6 +112,8 @@ pub async fn list(
             of_frameworks.extend(client.visible_framework_tasks(Some(name)).await);
         }
     }
+    of_frameworks
+        .retain(|task| matches(&task.framework, &display_state(&task.state), "-", &task.node));
     if json {
         let mut json = response.json;
         if !of_frameworks.is_empty() {
@@ -97,7 +125,7 @@ pub async fn list(
         print_json(&json)?;
         return Ok(0);
     }
-    let names = names(client).await;
+    let is_narrow = stdout().is_terminal() && !args.no_trunc;
     let members = if stale.is_some() { BTreeMap::new() } else { network::members(client).await };
     let instances: BTreeMap<String, MemberInstance> =
         members.into_values().flat_map(|member| member.instances).collect();
@@ -110,7 +138,7 @@ pub async fn list(
     for task in &response.parse()?.tasks {
         let member = member(&task.id);
         let row = vec![
-            task.id.clone(),
+            if is_narrow { short_id(&task.id) } else { &task.id }.into(),
             task.app_id.clone(),
             state(task),
             health(task).into(),
@@ -134,6 +162,9 @@ pub async fn list(
         let uptime = since(&container.since);
         let pods::Container { id, pod, state, health, agent, host, ports, .. } = container;
         let name = names.get(&agent).cloned().unwrap_or_else(|| "-".into());
+        if !matches(&pod, &state, health, &name) {
+            continue;
+        }
         let dns = name_of(&AppId::new(pod.as_str()));
         let member = member(&id);
         let ports = open_ports(&ports, member);
@@ -141,7 +172,7 @@ pub async fn list(
         table.row(with_networks(row, member));
     }
     for task in of_frameworks {
-        let state = task.state.trim_start_matches("TASK_").to_lowercase();
+        let state = display_state(&task.state);
         table.row(vec![
             task.id,
             format!("framework:{}", task.framework),
@@ -164,15 +195,36 @@ pub async fn list(
                     }
                     _ => "pending",
                 };
-                table.row(vec!["-".into(), app.id, state.into()]);
+                if matches(&app.id, state, "-", "") {
+                    let task = if is_narrow { format!("({})", app.id) } else { "-".into() };
+                    table.row(vec![task, app.id, state.into()]);
+                }
             }
         }
     }
+    let mut exited = exited_table(&exited);
+    if is_narrow {
+        table.fit(0, &["HOST", "NAME", "ADDRESS", "NETWORKS"]);
+        table.fit(COLUMNS_MAX, &["APP", "UP", "HEALTH", "PORTS"]);
+        exited.fit(COLUMNS_MAX, &["APP", "STATE", "MESSAGE", "RESTARTS", "NODE"]);
+    }
     table.sorted().print()?;
     if args.all {
-        print(&format!("\n{}", exited_table(&exited).render()))?;
+        print(&format!("\n{}", exited.render()))?;
     }
     Ok(0)
+}
+
+fn display_state(state: &str) -> String {
+    state.trim_start_matches("TASK_").to_lowercase()
+}
+
+/// Returns the prefix of a task's ID by which `logs` and `exec` find it.
+fn short_id(id: &str) -> &str {
+    const INFIX: &str = ".instance-";
+    id.find(INFIX)
+        .and_then(|at| id.get(..at + INFIX.len() + super::logs::INSTANCE_CHARS))
+        .unwrap_or(id)
 }
 
 /// Lists the host ports that accept connections.
@@ -195,7 +247,7 @@ fn exited_table(exited: &[TaskExitView]) -> Table {
         table.row(vec![
             exit.task_id.clone(),
             exit.app.clone(),
-            exit.state.trim_start_matches("TASK_").to_lowercase(),
+            display_state(&exit.state),
             exit.exit_code.map_or_else(|| "-".into(), |code| code.to_string()),
             (exit.restarts + runs_before(&exit.task_id)).to_string(),
             exit.host.clone(),
@@ -222,7 +274,7 @@ async fn names(client: &Client) -> BTreeMap<String, String> {
 
 /// Formats a task's state for display, such as `running`.
 pub(crate) fn state(task: &Task) -> String {
-    task.state.trim_start_matches("TASK_").to_lowercase()
+    display_state(&task.state)
 }
 
 pub(crate) fn health(task: &Task) -> &'static str {

@@ -175,7 +175,7 @@ fn shell_variables_and_local_paths_are_noted() {
     noted(&translation, &["$PWD/data", "~/site", "C:\\Users\\me", "hostPath"]);
     noted(&translation, &["TOKEN", "not set"]);
     noted(&translation, &["HOST=`hostname`", "ignored"]);
-    noted(&translation, &["bramble secret put web/nginx.conf ./nginx.conf"]);
+    noted(&translation, &["bramble secret create web/nginx.conf ./nginx.conf"]);
     noted(&translation, &["$X in the command"]);
 }
 

@@ -7,16 +7,16 @@ pub(super) fn alert(state: &State, now: Time) -> Option<Alert> {
     let backups = state.backups.as_ref()?;
     if let Some(failure) = &backups.last_failure {
         let what = format!("the last backup failed: {}", failure.message);
-        let remedy = "fix the cause, and run `bramble backups run`";
+        let remedy = "fix the cause, and run `bramble backup run`";
         return Some(AlertSubject::Cluster.alert(AlertKind::BackupFailed, what, remedy));
     }
     backups.settings.schedule.next_after(backups.due()?).filter(|second| *second <= now)?;
     let (what, remedy) = if backups.settings.paused {
-        ("backups are paused", "run `bramble backups resume`, or `bramble backups unschedule`")
+        ("backups are paused", "run `bramble backup resume`, or `bramble backup unschedule`")
     } else {
         (
             "a backup has not finished by the time of the next one",
-            "`bramble backups` shows its progress",
+            "`bramble backup status` shows its progress",
         )
     };
     Some(AlertSubject::Cluster.alert(AlertKind::BackupOverdue, what, remedy))

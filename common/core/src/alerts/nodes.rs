@@ -95,7 +95,7 @@ pub fn vitals_alerts(node: &AlertSubject, vitals: &Vitals, occupied_ports: &[u16
         raise(Kind::DiskWorn, &format!("SD card reports {percent}% of its lifetime used"), remedy);
     }
     if let Some(left) = vitals.disk_left_mib {
-        let remedy = "run `bramble images prune` to remove unused images and `bramble volume ls` to \
+        let remedy = "run `bramble image prune` to remove unused images and `bramble volume ls` to \
             find data of removed apps; files outside bramble may also use space";
         raise(Kind::DiskFull, &format!("disk is nearly full: {left} MiB free"), remedy);
     }

@@ -58,7 +58,7 @@ fn app_alert(state: &State, record: &AppRecord, problem: Problem<'_>) -> Alert {
     let (kind, what) = match (problem, record.failures.len()) {
         (Problem::Crashing | Problem::Unhealthy(_), _) if record.unproven_update().is_some() => {
             let data = record.updates.last.iter().flat_map(|update| update.data_commands());
-            remedy = format!("bramble rollback {name}");
+            remedy = format!("bramble app rollback {name}");
             let data = data.collect::<Vec<_>>().join("; ");
             if !data.is_empty() {
                 remedy += &format!(". If the old image fails with the migrated data: {data}");
@@ -81,7 +81,7 @@ fn app_alert(state: &State, record: &AppRecord, problem: Problem<'_>) -> Alert {
         }
         (Problem::Unschedulable, _) => (Kind::AppPending, "waiting for a missing secret".into()),
         (Problem::AwaitingPromotion, _) => {
-            remedy = format!("bramble promote {name}, or bramble withdraw {name}");
+            remedy = format!("bramble deployment promote {name}, or bramble withdraw {name}");
             (Kind::AwaitingPromotion, "new version is awaiting promotion".into())
         }
     };
@@ -94,7 +94,7 @@ fn missed_update(AppRecord { app, updates, .. }: &AppRecord) -> Option<Alert> {
         Kind::UpdateFailed,
         format!("the scheduled update could not start: {error}"),
         format!(
-            "bramble update {}, or wait for the next attempt",
+            "bramble app update {}, or wait for the next attempt",
             app.id.as_str().trim_start_matches('/')
         ),
     ))
@@ -106,8 +106,10 @@ fn undone_update(state: &State, record: &AppRecord) -> Option<Alert> {
     let is_undone = record.last_rollback.as_ref()?.version > tried.previous
         && state.updated_app(app)?.image_digests == tried.digests;
     (is_undone && app.policy().update_schedule().is_some()).then(|| {
-        let remedy =
-            format!("bramble update {} tries it again", app.id.as_str().trim_start_matches('/'));
+        let remedy = format!(
+            "bramble app update {} tries it again",
+            app.id.as_str().trim_start_matches('/')
+        );
         AlertSubject::App(app.id.clone()).alert(
             Kind::UpdateFailed,
             "the scheduled update was rolled back",

@@ -538,7 +538,7 @@ pub enum Rejection {
     Framework(#[from] FrameworkRejection),
     #[error(transparent)]
     Key(#[from] KeyError),
-    #[error("no backup is scheduled. Run `bramble backups schedule`")]
+    #[error("no backup is scheduled. Run `bramble backup schedule`")]
     NoBackupSchedule,
     #[error(
         "a full restore needs an empty cluster, but this one has {0}. Remove it, or restore single \

@@ -282,7 +282,7 @@ impl Reason {
                      bramble.toml"
                 )
             }
-            Reason::SecretMissing { name } => format!("bramble secret put {name}"),
+            Reason::SecretMissing { name } => format!("bramble secret create {name}"),
             Reason::NoCorrespondingReservationFound { host } => {
                 format!(
                     "bring {host} back online, or discard the data: DELETE the tasks with \
@@ -303,7 +303,7 @@ impl Reason {
             Reason::NeedsContainer { .. } => {
                 "deploy it to a node that runs containers: `sudo bramble up` on a host or in a privileged container".to_string()
             }
-            Reason::AgentMaintenance { host } => format!("bramble undrain {host}"),
+            Reason::AgentMaintenance { host } => format!("bramble node undrain {host}"),
             Reason::TaskMigrating => "wait for the migration to finish".to_string(),
             Reason::InsufficientCpus { need_milli, free_milli } => {
                 shortage_remedy("cpus", *need_milli, *free_milli, 1000, "")
@@ -342,12 +342,12 @@ impl Reason {
                  network-range=CIDR`"
                     .to_string()
             }
-            Reason::Quota { .. } => "raise the quota with `bramble roles set`".to_string(),
+            Reason::Quota { .. } => "raise the quota with `bramble role set`".to_string(),
             Reason::FairShare { role } if role == crate::model::ROLE_ANY => {
-                "add a node, or give the app a role of its own and raise its weight with `bramble roles set`".to_string()
+                "add a node, or give the app a role of its own and raise its weight with `bramble role set`".to_string()
             }
             Reason::FairShare { .. } => {
-                "add a node, or raise the role's weight with `bramble roles set`".to_string()
+                "add a node, or raise the role's weight with `bramble role set`".to_string()
             }
             Reason::DeclinedScarceResources => "request the scarce resource".to_string(),
         }

@@ -63,7 +63,7 @@ impl MasterView {
         Self::needed_for_quorum(masters, id).then(|| {
             format!(
                 "{0} is unreachable, so restarting this node would lose quorum. Bring it back, or \
-                 remove it permanently with `bramble rm-node {0}`",
+                 remove it permanently with `bramble node rm {0}`",
                 unreachable.name
             )
         })

@@ -97,7 +97,7 @@ fn rows(state: &State, agent_id: &AgentId, remaining: &RemainingTask<'_>) -> Vec
         row.message = match ids.len() {
             0 => format!("an idle executor of framework {name}, which is being shut down"),
             _ => format!(
-                "waiting for this task of framework {name} to end. Drain with --kill-framework-tasks, or run `bramble frameworks kill TASK`"
+                "waiting for this task of framework {name} to end. Drain with --kill-framework-tasks, or run `bramble framework kill TASK`"
             ),
         };
     }

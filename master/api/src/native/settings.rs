@@ -30,6 +30,7 @@ use std::net::{IpAddr, SocketAddr};
 pub(crate) fn get(call: &RequestContext, node: Option<&str>) -> Reply {
     let store = &call.shared.api.store;
     store.read(|state| {
+        let node = node.map(|node| node_name(state, node).unwrap_or(node));
         let values = settings::of_cluster()
             .map(|setting| (setting.name, stored::show(&state.settings, node, setting)));
         let mut response = reply::json(StatusCode::OK, &Value::from_iter(values));
@@ -61,11 +62,12 @@ pub(crate) async fn patch(
     let _guard = call.shared.edit_locks.lock_all().await;
     let store = &call.api().store;
     let old = store.read(|state| state.settings.clone());
-    if let Some(node) = node
-        && !store.read(|state| state.nodes.values().any(|known| known.name == node))
-    {
-        return Err(ApiError::AgentUnknown(node.into()));
-    }
+    let resolve = |node: &str| {
+        let name = store.read(|state| node_name(state, node).map(String::from));
+        name.ok_or_else(|| ApiError::AgentUnknown(node.into()))
+    };
+    let node = node.map(resolve).transpose()?;
+    let node = node.as_deref();
     call.require_level(level::SETTINGS, "cluster settings")?;
     let mut new = old.clone();
     let mut secrets = Vec::new();
@@ -98,6 +100,14 @@ pub(crate) async fn patch(
         }
     }
     Ok(get(call, node))
+}
+
+/// Settings are stored by name. This also accepts an abbreviated ID.
+fn node_name<'a>(state: &'a State, text: &str) -> Option<&'a str> {
+    let named = state.nodes.values().find(|node| node.name == text);
+    let mut by_id =
+        state.nodes.iter().filter(|(id, _)| id.as_str().starts_with(text)).map(|(_, node)| node);
+    Some(&named.or_else(|| by_id.next().filter(|_| by_id.next().is_none()))?.name)
 }
 
 fn find(name: &str) -> Result<&'static Declaration, ApiError> {

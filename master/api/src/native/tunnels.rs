@@ -175,7 +175,7 @@ impl Observation<'_> {
             _ => {}
         }
         let Some(report) = self.reports.get(&agent.id) else {
-            let fix = "check its power and network connection, or remove it with `bramble rm-node`";
+            let fix = "check its power and network connection, or remove it with `bramble node rm`";
             add(Kind::Unreachable, "node is unreachable".into(), fix.into());
             return problems;
         };

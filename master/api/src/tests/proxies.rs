@@ -38,7 +38,7 @@ async fn proxied_requests_must_authenticate() {
         let response = tcp.request("GET", JOIN_TOKEN, &[header], "").await;
         assert_eq!(response.status, 401, "{header:?}: {response:?}");
         assert!(response.text.contains(reason), "{response:?}");
-        assert!(response.text.contains("bramble user add"), "{response:?}");
+        assert!(response.text.contains("bramble user create"), "{response:?}");
         assert!(response.header("www-authenticate").starts_with("Basic"), "{response:?}");
         let response = unix.request("GET", JOIN_TOKEN, &[header], "").await;
         assert_eq!(response.status, if header.0 == "Host" { 200 } else { 401 }, "{header:?}");

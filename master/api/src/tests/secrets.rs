@@ -143,7 +143,7 @@ async fn why_and_the_queue_name_a_missing_secret() {
     let why = node.get("/v1/bramble/why/web").await.json();
     let reason = why["outlook"]["agents"][0]["reasons"][0].clone();
     assert_eq!(reason["missing"], "secret 'prod/db' does not exist");
-    assert_eq!(reason["change"], "bramble secret put prod/db");
+    assert_eq!(reason["change"], "bramble secret create prod/db");
     let mut entry = QueueEntry::default();
     let unplaced = Unplaced {
         instance_id: InstanceId::new("i"),

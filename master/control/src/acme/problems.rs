@@ -111,7 +111,7 @@ fn of_secret(
         return problem(what, format!("set the same {LABEL_CERTIFICATE} on all apps of this host"));
     };
     let remedy = format!(
-        "run `cat chain.pem key.pem | bramble secret put NAME` with a valid certificate, where \
+        "run `cat chain.pem key.pem | bramble secret create NAME` with a valid certificate, where \
          NAME is the app's {LABEL_CERTIFICATE} label, or correct the label"
     );
     problem(what, remedy)

@@ -33,7 +33,7 @@ pub enum FullBackupError {
     Busy,
     #[error("the client has stopped reading")]
     ClientStalled,
-    #[error("there is no passphrase. Set one with `bramble backups schedule`")]
+    #[error("there is no passphrase. Set one with `bramble backup schedule`")]
     NoPassphrase,
     #[error("this backup has only the state. Restore it with `bramble restore FILE` on a node")]
     OnlyState,

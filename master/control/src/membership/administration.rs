@@ -30,11 +30,11 @@ pub enum AdministrationError {
     #[error("the cluster has no leader right now. Try again")]
     NoLeader,
     #[error(
-        "no other master can take over as the leader. Wait until `bramble masters` shows \
+        "no other master can take over as the leader. Wait until `bramble node masters` shows \
          one that is ready"
     )]
     NoSuccessor,
-    #[error("cannot remove the only voter. Wait until `bramble masters` shows another voter")]
+    #[error("cannot remove the only voter. Wait until `bramble node masters` shows another voter")]
     OnlyVoter,
     #[error("the leader did not complete the request: {0}")]
     Refused(String),

@@ -159,7 +159,7 @@ impl NameConflict {
         };
         format!(
             "a node named {name} already exists ({id}{since}). If this is the same host \
-             after a reinstall, remove the old node with `bramble rm-node {id}`"
+             after a reinstall, remove the old node with `bramble node rm {id}`"
         )
     }
 }

@@ -14,7 +14,7 @@ pub(crate) use archive::import_with;
 pub(crate) use operations::follow;
 
 use crate::api::Client;
-use crate::commands::args::{GlobalArgs, name};
+use crate::commands::args::{GlobalArgs, Names, for_each, name};
 use crate::output::{note, print};
 use anyhow::{Result, bail};
 use bramble_protocol::native::{VolumeAction, VolumeSettings};
@@ -30,7 +30,6 @@ pub struct VolumeArgs {
 #[derive(Subcommand, Debug)]
 enum VolumeCommand {
     /// List volumes with their apps, disk usage and copies
-    #[command(alias = "list")]
     Ls,
     /// Create a named volume
     ///
@@ -53,7 +52,7 @@ enum VolumeCommand {
     /// If the volume belongs to a stopped instance, that instance's other volumes are removed too.
     Rm {
         #[command(flatten)]
-        volume: Named,
+        volumes: Names,
         /// Remove only this snapshot
         #[arg(long, value_name = "ID")]
         snapshot: Option<String>,
@@ -63,6 +62,15 @@ enum VolumeCommand {
         force: bool,
         /// Do not prompt before --force deletes a usable copy
         #[arg(long, requires = "force")]
+        yes: bool,
+    },
+    /// Remove the volumes that are retained for removed apps
+    Prune {
+        /// Also remove the named volumes that no app or job uses
+        #[arg(short, long)]
+        all: bool,
+        /// Do not prompt for confirmation
+        #[arg(long, visible_alias = "force", visible_short_alias = 'f')]
         yes: bool,
     },
     /// Write a volume to standard output as a tar archive
@@ -181,15 +189,21 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: VolumeArgs) -> Resu
         VolumeCommand::Update { volume, settings } => {
             update(client, global, &volume.name, settings.into()).await
         }
-        VolumeCommand::Rm { volume, snapshot: Some(snapshot), .. } => {
-            let removed = global.print_or_parse(
-                client.call(op::RemoveSnapshot::new(&volume.name, &snapshot)).await?,
-            )?;
+        VolumeCommand::Rm { volumes, snapshot: Some(snapshot), .. } => {
+            let [name] = &volumes.names[..] else {
+                anyhow::bail!("with --snapshot, name only one volume")
+            };
+            let removed = global
+                .print_or_parse(client.call(op::RemoveSnapshot::new(name, &snapshot)).await?)?;
             removed.map_or(Ok(()), |_| print(&format!("removed snapshot {snapshot}\n"))).map(|()| 0)
         }
-        VolumeCommand::Rm { volume, force, yes, .. } => {
-            removal::remove(client, global, &volume.name, force, yes).await
+        VolumeCommand::Rm { volumes, force, yes, .. } => {
+            for_each(&volumes.names, async |name| {
+                removal::remove(client, global, name, force, yes).await
+            })
+            .await
         }
+        VolumeCommand::Prune { all, yes } => removal::prune(client, global, all, yes).await,
         VolumeCommand::Snapshot(volume) => {
             let taken =
                 global.print_or_parse(client.call(op::TakeSnapshot::new(&volume.name)).await?)?;

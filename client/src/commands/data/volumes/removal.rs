@@ -5,10 +5,10 @@ use super::operations::follow;
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::commands::terminal::confirm;
-use crate::output::{note, print};
+use crate::output::{note, print, print_json};
 use crate::table::age;
 use anyhow::{Context, Result, bail};
-use bramble_protocol::native::{VolumeAction, VolumeView};
+use bramble_protocol::native::{VolumeAction, VolumeState, VolumeView};
 use bramble_protocol::operations as op;
 use std::io::{IsTerminal, stdin};
 
@@ -67,6 +67,49 @@ pub(super) async fn remove(
         format!(" ({} on {})", used(&volume), volume.host)
     };
     print(&format!("removing {name}{place}; its agent will delete the data\n")).map(|()| 0)
+}
+
+/// `volume prune`. It keeps orphaned data and the files of local paths, which may have no other copy.
+pub(super) async fn prune(
+    client: &Client,
+    global: &GlobalArgs,
+    all: bool,
+    yes: bool,
+) -> Result<u8> {
+    let mut volumes = client.call(op::ListVolumes::new()).await?.parse()?;
+    volumes.retain(|volume| {
+        let is_unused = volume.named
+            && volume.users.is_empty()
+            && !super::operations::copies_local_path(volume);
+        volume.state == VolumeState::Kept && (volume.kept_until.is_some() || (all && is_unused))
+    });
+    if volumes.is_empty() {
+        note!("no volumes to remove");
+    } else if !yes {
+        for volume in &volumes {
+            note!("{} ({})", volume.display_name(), used(volume));
+        }
+        if !stdin().is_terminal() {
+            bail!("nothing was removed. Add --yes to delete these volumes and their data");
+        }
+        if !confirm("Delete these volumes and their data?")? {
+            bail!("nothing was removed");
+        }
+    }
+    for volume in &volumes {
+        match client.call(op::RemoveVolume::new(&volume.id)).await {
+            // The volumes of one instance are removed together.
+            Err(error) if error.status() == Some(http::StatusCode::NOT_FOUND) => {}
+            removed => drop(removed?),
+        }
+        if !global.json {
+            print(&format!("removed {} ({})\n", volume.display_name(), used(volume)))?;
+        }
+    }
+    if global.json {
+        print_json(&serde_json::to_value(volumes)?)?;
+    }
+    Ok(0)
 }
 
 /// The volumes of a node that is about to be removed.

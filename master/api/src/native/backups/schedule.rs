@@ -108,7 +108,7 @@ pub(crate) async fn change_schedule(
         if patch.repository.is_some_and(|text| without_password(text.trim()) != current.repository)
         {
             return Err(ApiError::Volume(format!(
-                "this cluster backs up to {}. To restore from another repository, run `bramble backups unschedule` first",
+                "this cluster backs up to {}. To restore from another repository, run `bramble backup unschedule` first",
                 current.repository
             )));
         }

@@ -1,4 +1,4 @@
-//! Exports the cluster's data and keys for `bramble backup`.
+//! Exports the cluster's data and keys for `bramble backup create`.
 
 use crate::call::RequestContext;
 use crate::error::ApiError;

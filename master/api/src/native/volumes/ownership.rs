@@ -87,8 +87,8 @@ pub(crate) async fn take_from(
     });
     if !movable.is_empty() && !force {
         return Err(ApiError::Volume(format!(
-            "{node} has writes that the other copies of {movable} may lack. Move them first with `bramble drain \
-             {node} --wait`, or give those writes up with `bramble rm-node {node} --force`"
+            "{node} has writes that the other copies of {movable} may lack. Move them first with `bramble node drain \
+             {node} --wait`, or give those writes up with `bramble node rm {node} --force`"
         )));
     }
     for id in store.read(|state| Vec::from_iter(state.volumes.keys().cloned())) {

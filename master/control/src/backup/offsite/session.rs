@@ -125,7 +125,7 @@ fn job_with(
     let mut job = Job::new(JobName::new(BACKUP_JOB), Trigger::Request, app);
     job.stop_when_disconnected(DISCONNECTED_SECONDS);
     (job.concurrent, job.command) = (true, script.into());
-    job.description = "Runs restic for `bramble backups`".into();
+    job.description = "Runs restic for `bramble backup status`".into();
     Ok(job)
 }
 

@@ -1,0 +1,33 @@
+//! The grammar of the command line: `bramble NOUN VERB`, with Docker's shortcuts for everyday commands.
+
+pub mod completion;
+pub mod spellings;
+
+use crate::help;
+use clap::{ArgMatches, Command};
+use std::io::{IsTerminal, stdin};
+
+/// Gives all commands the same alternative names and short flags.
+pub fn with_conventions(command: Command) -> Command {
+    let is_removal = command.get_name() == "rm";
+    let command = match command.get_name() {
+        "ls" => command.alias("list"),
+        "rm" => command.alias("remove"),
+        _ => command,
+    };
+    let command = command.mut_args(|arg| match arg.get_long() {
+        Some("yes") => arg.short('y'),
+        Some("force") if is_removal => arg.short('f'),
+        _ => arg,
+    });
+    command.mut_subcommands(with_conventions)
+}
+
+/// Parses this process's arguments. Exits after a usage error, the help or a shell's request for completions.
+pub fn parse(root: fn() -> Command) -> ArgMatches {
+    completion::serve(root);
+    let root = root();
+    let arguments =
+        spellings::to_current(&root, std::env::args_os().collect(), stdin().is_terminal());
+    help::with_groups(spellings::with_suggestions(root)).get_matches_from(arguments)
+}
