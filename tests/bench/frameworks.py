@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from http.client import HTTPConnection
 from urllib.parse import urlsplit
 
-from lab import Host, Lab, start_app
+from lab import Host, Lab
 
 EXAMPLES = pathlib.Path(__file__).resolve().parents[2] / "examples"
 sys.path.append(str(EXAMPLES))
@@ -43,7 +43,7 @@ def measure(binary: str, root: str, rows: list[tuple[str, str, str]], quick: boo
             short = throughput(f"http://{host.address}:8080", tasks)
         with node(binary, f"{root}/plain{number}") as host:
             app = {"id": "plain", "cmd": "sleep 100000", "cpus": 0.01, "mem": 16, "instances": tasks}
-            rates.append((short, tasks / start_app(host.address, app)))
+            rates.append((short, tasks / host.start_app(app)))
     short, plain = map(statistics.median, zip(*rates))
     ratio = statistics.median(short / plain for short, plain in rates)
     rows.append((f"frameworks: {tasks:,} short tasks on one node, median of {bursts}",

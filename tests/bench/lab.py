@@ -4,18 +4,16 @@ The caller must already be in a private network namespace. The bridge is created
 benchmark reaches every host and nothing else.
 """
 
-import contextlib
 import glob
-import http.client
-import json
 import os
 import shutil
 import signal
 import subprocess
 import time
 
+from node_driver import PATIENCE_S, RESOURCES, Node
+
 NETWORK = "10.78.0"
-PATIENCE_S = 60
 
 
 def run(*words):
@@ -31,38 +29,15 @@ def cgroup_directories(parent):
                 yield directory
 
 
-def start_app(address: str, app: dict[str, object]) -> float:
-    """Returns the seconds until all tasks run. Polling would take CPU time from the starts."""
-    stream, requests = (http.client.HTTPConnection(address, 8080, timeout=PATIENCE_S) for _ in range(2))
-    with contextlib.closing(stream), contextlib.closing(requests):
-        stream.request("GET", "/v2/events?event_type=status_update_event",
-                       headers={"Accept": "text/event-stream"})
-        events, running = stream.getresponse(), set()
-        start = time.monotonic()
-        requests.request("POST", "/v2/apps", json.dumps(app), {"Content-Type": "application/json"})
-        response = requests.getresponse()
-        assert response.status == 201, response.read()
-        for line in events:
-            if b'"TASK_RUNNING"' in line:
-                running.add(json.loads(line.removeprefix(b"data:"))["taskId"])
-            if len(running) == app["instances"]:
-                return time.monotonic() - start
-    raise RuntimeError("the event stream ended")
-
-
-class Host:
+class Host(Node):
     """A machine with one bramble, started by `verb`."""
 
     def __init__(self, binary, root, number, verb, log, prefix="n"):
-        self.binary, self.number, self.verb = binary, number, verb
-        self.name = f"{prefix}{number}"
-        self.root = f"{root}/{self.name}"
+        name = f"{prefix}{number}"
+        super().__init__(binary, f"{root}/{name}", name, verb, f"{NETWORK}.{number}", timeout=10)
+        self.number = number
         self.log = log
         os.makedirs(self.root)
-        self.address = f"{NETWORK}.{number}"
-        self.cgroup = f"/bramble-bench-{os.getpid()}-{number}"
-        self.dirs = ["--data-dir", f"{self.root}/data", "--run-dir", f"{self.root}/run"]
-        self.process = None
         self.boot()
 
     def boot(self):
@@ -83,25 +58,6 @@ class Host:
 
     def inside(self, *words):
         run(*self.enter(), *words)
-
-    def start(self, *extra):
-        self.process = subprocess.Popen(
-            [*self.enter(), self.binary, self.verb, "--name", self.name, *self.dirs,
-             "--cgroup-parent", self.cgroup, *extra],
-            stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=open(self.log, "ab"),
-            # Separate sessions, as services on different machines would have.
-            start_new_session=True)
-
-    def verb_output(self, *words):
-        """What a client verb prints on this host; empty when it fails."""
-        done = subprocess.run([*self.enter(), self.binary, *words, "--run-dir", f"{self.root}/run"],
-                              stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, check=False)
-        return done.stdout.decode().strip() if done.returncode == 0 else ""
-
-    def kill(self):
-        """Kills only the bramble process."""
-        self.process.send_signal(signal.SIGKILL)
-        self.process.wait()
 
     def unplug(self):
         run("ip", "link", "set", f"p{self.number}", "down")
@@ -144,33 +100,7 @@ class Host:
                 found.update(map(int, open(f"{directory}/cgroup.procs")))
             except OSError:
                 pass
-        for pid in filter(str.isdigit, os.listdir("/proc")):
-            try:
-                words = open(f"/proc/{pid}/cmdline").read().split("\0")
-            except OSError:
-                continue
-            ours = len(words) > 2 and words[2].startswith(self.root + "/")
-            if ours and words[1] in ("executor", "gateway"):
-                found.add(int(pid))
-        return found
-
-    def call(self, method, path, body=None, timeout=10):
-        link = http.client.HTTPConnection(self.address, 8080, timeout=timeout)
-        try:
-            text = None if body is None else json.dumps(body)
-            link.request(method, path, text, {"Content-Type": "application/json"})
-            answer = link.getresponse()
-            raw = answer.read()
-            return answer.status, json.loads(raw) if raw else None
-        finally:
-            link.close()
-
-    def try_call(self, *arguments, **options):
-        """Like `call`; status 0 when there is no answer."""
-        try:
-            return self.call(*arguments, **options)
-        except (OSError, http.client.HTTPException, ValueError):
-            return 0, None
+        return found | set(self.processes("executor", "gateway"))
 
 
 class Lab:
@@ -187,7 +117,7 @@ class Lab:
                       for n, verb in enumerate(verbs)]
         self.masters = self.hosts[:masters]
         self.agents = self.hosts[masters:]
-        self.resources = ["--resources", "cpus:64;mem:16000;disk:16000;ports:[31000-32000]"]
+        self.resources = list(RESOURCES)
 
     def start(self, host, *extra):
         http_flags = [] if host.verb == "agent" else ["--open-api"]

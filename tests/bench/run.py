@@ -24,8 +24,6 @@ Targets are printed beside what was measured. The exit status is 1 only if a ben
 import argparse
 import contextlib
 import functools
-import http.client
-import json
 import os
 import shutil
 import signal
@@ -48,7 +46,6 @@ import frameworks  # noqa: E402
 import gateway  # noqa: E402
 import jobs  # noqa: E402
 import kv  # noqa: E402
-import lab  # noqa: E402
 import network  # noqa: E402
 import nomad  # noqa: E402
 import scale  # noqa: E402
@@ -58,6 +55,7 @@ import services  # noqa: E402
 import slow  # noqa: E402
 import volumes  # noqa: E402
 from image import busybox_image  # noqa: E402
+from node_driver import Node  # noqa: E402
 
 Rows = list[tuple[str, str, str]]
 # The arguments are the binary, an empty directory, the rows to append to, and whether `--quick` is set.
@@ -80,82 +78,6 @@ IDLE_SECONDS = 10 if QUICK else 60
 # An agent's limit.
 CONCURRENT_STARTS = 8
 LOCAL_IMAGE = {"container": {"type": "DOCKER", "docker": {"image": "bench:1", "network": "HOST"}}}
-
-
-class Node:
-    """One `bramble up`."""
-
-    def __init__(self, binary, root):
-        self.binary, self.root = binary, root
-        self.dirs = ["--data-dir", f"{root}/data", "--run-dir", f"{root}/run"]
-        self.cgroup = ["--cgroup-parent", f"/bramble-bench-{os.getpid()}"]
-        self.process = None
-
-    def up(self):
-        start = time.monotonic()
-        self.process = subprocess.Popen(
-            [self.binary, "up", "--name", "bench", *self.dirs, *self.cgroup,
-             "--resources", "cpus:64;mem:16000;disk:16000;ports:[31000-32000]"],
-            stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
-            stderr=open(f"{self.root}/log", "ab"))
-        while True:
-            try:
-                if self.call("GET", "/v2/leader")[0] == 200:
-                    return time.monotonic() - start
-            except OSError:
-                pass
-            if self.process.poll() is not None:
-                sys.exit(f"bramble up exited:\n{open(self.root + '/log').read()}")
-            time.sleep(0.005)
-
-    def kill(self):
-        self.process.send_signal(signal.SIGTERM)
-        self.process.wait()
-
-    def down(self):
-        subprocess.run([self.binary, "down", *self.dirs, *self.cgroup], check=False,
-                       stdout=subprocess.DEVNULL)
-        if self.process and self.process.poll() is None:
-            self.process.wait()
-
-    def call(self, method, path, body=None):
-        link = http.client.HTTPConnection("127.0.0.1", 8080, timeout=30)
-        try:
-            text = None if body is None else json.dumps(body)
-            link.request(method, path, text, {"Content-Type": "application/json"})
-            answer = link.getresponse()
-            raw = answer.read()
-            return answer.status, json.loads(raw) if raw else None
-        finally:
-            link.close()
-
-    def must(self, method, path, body=None):
-        status, answer = self.call(method, path, body)
-        if status >= 300:
-            sys.exit(f"{method} {path}: {status} {answer}")
-        return answer
-
-    def start_app(self, app: dict[str, object]) -> float:
-        return lab.start_app("127.0.0.1", app)
-
-    def gone(self):
-        while self.must("GET", "/v2/tasks")["tasks"] or self.must("GET", "/v2/deployments"):
-            time.sleep(0.005)
-
-    def executors(self):
-        return self.processes("executor")
-
-    def processes(self, verb):
-        """PIDs of the node's processes that run this subcommand."""
-        found = []
-        for pid in filter(str.isdigit, os.listdir("/proc")):
-            try:
-                words = open(f"/proc/{pid}/cmdline").read().split("\0")
-            except OSError:
-                continue
-            if len(words) > 2 and words[1] == verb and words[2].startswith(self.root):
-                found.append(int(pid))
-        return found
 
 
 def memory_kb(pid, *fields):
@@ -190,7 +112,7 @@ def measure(node, rows):
     starts = []
     for _ in range(3 if QUICK else 5):
         starts.append(node.up())
-        node.kill()
+        node.kill(signal.SIGTERM)
     rows.append(("start to answering API, median", f"{statistics.median(starts):.2f} s", "<= 2 s"))
     node.up()
     time.sleep(3)
@@ -211,14 +133,14 @@ def measure(node, rows):
             body = {"id": app, "cpus": 0.1, "mem": 16, "instances": 1, **extra}
             times.append(node.start_app(body))
             node.must("DELETE", f"/v2/apps/{app}?force=true")
-            node.gone()
+            node.wait_until_empty()
         own = statistics.median(times)
         rows.append((f"POST to running, {name}, median of {ROUNDS}",
                      f"{own * 1000:.0f} ms, {own / bare:.1f} x libcontainer's {bare * 1000:.1f} ms",
                      "<= 2.5 x"))
 
     rows.append(hundred_starts(node))
-    executors = node.executors()
+    executors = node.processes("executor")
     private = [memory_kb(pid, "Private_Clean", "Private_Dirty") for pid in executors]
     rows.append(("private memory of an executor, median", f"{statistics.median(private)} kB",
                  "<= 500 kB (containerd-shim 2400-5800)"))
@@ -226,7 +148,7 @@ def measure(node, rows):
     rows.append(("memory of bramble up with 100 tasks (PSS)", f"{pss:.1f} MB", ""))
     start = time.monotonic()
     node.must("DELETE", "/v2/apps/many?force=true")
-    node.gone()
+    node.wait_until_empty()
     rows.append(("remove 100", f"{time.monotonic() - start:.1f} s", "<= 2 s (Swarm 3.9)"))
 
     five_hundred_starts(node, rows)
@@ -236,7 +158,7 @@ def measure(node, rows):
         node.start_app({"id": f"idle{number}", "cmd": "sleep 100000", "cpus": 0.1, "mem": 16, "instances": 1})
     # The service table is written at most once a minute, so wait for its last write.
     time.sleep(3 if QUICK else 63)
-    pids = [node.process.pid, *node.executors(), *node.processes("gateway")]
+    pids = [node.process.pid, *node.processes("executor"), *node.processes("gateway")]
     ticks, written = sum(map(cpu_ticks, pids)), written_bytes(node.process.pid)
     time.sleep(IDLE_SECONDS)
     hertz = os.sysconf("SC_CLK_TCK")
@@ -254,7 +176,7 @@ def bare_starts(node: Node, count: int, concurrency: int) -> tuple[float, float]
         bundle = tempfile.mkdtemp(dir=node.root)
         os.makedirs(f"{bundle}/rootfs/bin")
         shutil.copy("/bin/busybox", f"{bundle}/rootfs/bin/sleep")
-        generators.append([OPTIONS.generator, "containers", bundle, f"--cgroup={node.cgroup[1]}/bare{number}",
+        generators.append([OPTIONS.generator, "containers", bundle, f"--cgroup={node.cgroup}/bare{number}",
                            f"--count={len(range(number, count, concurrency))}"])
     with contextlib.ExitStack() as stack:
         start = time.monotonic()
@@ -271,7 +193,7 @@ def hundred_starts(node: Node) -> tuple[str, str, str]:
     for number in range(1 if QUICK else 5):
         if number:
             node.must("DELETE", "/v2/apps/many?force=true")
-            node.gone()
+            node.wait_until_empty()
         bare.append(bare_starts(node, 100, CONCURRENT_STARTS)[1])
         own.append(node.start_app({"id": "many", "cpus": 0.1, "mem": 16, "instances": 100, **LOCAL_IMAGE}))
     ours, theirs = statistics.median(own), statistics.median(bare)
@@ -287,7 +209,7 @@ def five_hundred_starts(node, rows):
     rows.append((f"{count} starts on one machine", f"{rate:.0f} tasks/s",
                  ">= 25 tasks/s (Marathon 0.15 on 189 nodes 35)"))
     node.must("DELETE", "/v2/apps/crowd?force=true")
-    node.gone()
+    node.wait_until_empty()
 
 
 def thousand_apps(node, rows):
@@ -307,7 +229,7 @@ def thousand_apps(node, rows):
     rows.append((f"GET /v2/apps with 1000 apps, median of {ROUNDS}",
                  f"{statistics.median(times) * 1000:.0f} ms", "<= 50 ms"))
     node.must("DELETE", "/v2/groups/thousand?force=true")
-    node.gone()
+    node.wait_until_empty()
 
 
 def main():

@@ -3,7 +3,6 @@
 import contextlib
 import ctypes
 import http.client
-import json
 import os
 import pathlib
 import shlex
@@ -14,6 +13,7 @@ from typing import Any
 
 import lab
 from image import busybox_image
+from node_driver import RESOURCES, Api, Node
 
 CGROUPS = pathlib.Path("/sys/fs/cgroup")
 CLONE_NEWNET = 0x40000000
@@ -131,28 +131,18 @@ def wait_until_ready(process: subprocess.Popen, is_ready: Callable[[], bool]) ->
 
 
 def request(port: int, method: str, path: str, body: object = None) -> Any:
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_S)) as connection:
-        connection.request(method, path, None if body is None else json.dumps(body),
-                           {"Content-Type": "application/json"})
-        response = connection.getresponse()
-        content = response.read()
-    if response.status >= 300:
-        raise http.client.HTTPException(f"{method} {path}: {response.status} {content.decode()}")
-    return json.loads(content) if content else None
+    return Api("127.0.0.1", port, TIMEOUT_S).must(method, path, body)
 
 
-class Bramble:
+class Bramble(Node):
     """One `bramble up`, with a local image that contains only busybox."""
 
-    PORT = 8080
-
     def __init__(self, binary: str, root: pathlib.Path) -> None:
-        self.binary, self.root = binary, root
-        self.command = [binary, "up", "--name", "bench", "--data-dir", f"{root}/data", "--run-dir",
-                        f"{root}/run", "--resources", "cpus:64;mem:16000;disk:16000;ports:[31000-32000]"]
+        super().__init__(binary, root, timeout=TIMEOUT_S)
+        self.command = self.start_command(*RESOURCES)
 
     def is_ready(self) -> bool:
-        return any(agent["connected"] for agent in request(self.PORT, "GET", "/v1/bramble/agents"))
+        return any(agent["connected"] for agent in self.must("GET", "/v1/bramble/agents"))
 
     def prepare(self) -> None:
         busybox_image(f"{self.root}/image.tar")
@@ -161,22 +151,22 @@ class Bramble:
 
     def submit(self, name: str, image: str = "bench:1") -> None:
         container = {"type": "DOCKER", "docker": {"image": image, "network": "HOST"}}
-        request(self.PORT, "POST", "/v2/apps",
-                {"id": name, "cpus": 0.1, "mem": TASK_MB, "instances": 1, "container": container})
+        self.must("POST", "/v2/apps",
+                  {"id": name, "cpus": 0.1, "mem": TASK_MB, "instances": 1, "container": container})
 
     def scale(self, name: str, count: int) -> None:
-        request(self.PORT, "PUT", f"/v2/apps/{name}", {"instances": count})
+        self.must("PUT", f"/v2/apps/{name}", {"instances": count})
 
     def wait_running(self, name: str, count: int) -> None:
         def running() -> int:
-            tasks = request(self.PORT, "GET", f"/v2/apps/{name}/tasks")["tasks"]
+            tasks = self.must("GET", f"/v2/apps/{name}/tasks")["tasks"]
             return sum(task["state"] == "TASK_RUNNING" for task in tasks)
 
         wait(f"{count} running tasks of {name}", lambda: running() == count)
 
     def wait_deployed(self, name: str) -> None:
-        wait(f"the deployment of {name}", lambda: not request(self.PORT, "GET", "/v2/deployments"))
+        wait(f"the deployment of {name}", lambda: not self.must("GET", "/v2/deployments"))
 
     def remove(self, name: str) -> None:
-        request(self.PORT, "DELETE", f"/v2/apps/{name}")
-        wait(f"the removal of {name}", lambda: not request(self.PORT, "GET", "/v2/tasks")["tasks"])
+        self.must("DELETE", f"/v2/apps/{name}")
+        wait(f"the removal of {name}", lambda: not self.must("GET", "/v2/tasks")["tasks"])
