@@ -3,6 +3,7 @@
 use super::*;
 use bramble_client::commands::{RUN_DIR, RUN_DIR_VARIABLE};
 use clap::{Args, FromArgMatches};
+use std::time::Duration;
 
 fn flags(words: &[&str]) -> NodeArgs {
     let command = NodeArgs::augment_args(clap::Command::new("up").no_binary_name(true));

@@ -403,7 +403,8 @@ impl Master {
     /// Returns the cluster's settings for a node, once this master has them.
     pub fn node_settings(&self, name: &str) -> Option<bramble_core::model::NodeSettings> {
         self.store.read(|state| {
-            (state.level >= bramble_core::level::DOCKER_LIFECYCLE)
+            state
+                .supports(bramble_core::level::DOCKER_LIFECYCLE)
                 .then(|| state.settings.of_node(name))
         })
     }

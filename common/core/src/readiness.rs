@@ -10,7 +10,7 @@ const READY_AFTER_MS: u64 = 5000;
 impl State {
     /// Returns when a deployment goes on to the apps that depend on `app`.
     pub fn ready_when(&self, app: &App) -> ReadyWhen {
-        if self.level >= level::VOLUMES { app.policy().ready_when() } else { ReadyWhen::Healthy }
+        if self.supports(level::VOLUMES) { app.policy().ready_when() } else { ReadyWhen::Healthy }
     }
 
     /// Returns when a ready task counts as healthy: immediately if the app has checks, otherwise
@@ -18,7 +18,7 @@ impl State {
     pub fn proven_at(&self, app: &App, task: &Task) -> Option<Time> {
         let after_ms = if app.is_checked()
             || task.probes.awaits_image_check
-            || self.level < level::READY_AFTER
+            || !self.supports(level::READY_AFTER)
         {
             0
         } else {

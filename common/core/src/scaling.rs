@@ -235,7 +235,7 @@ pub fn is_preemptible(state: &State, id: &DeploymentId) -> bool {
     let Some(deployment) = state.deployments.get(id) else { return false };
     let is_autoscaled =
         |record: &AppRecord| record.app.version == deployment.version && was_autoscaled(record);
-    state.level >= level::JOBS
+    state.supports(level::JOBS)
         && deployment.affected().iter().all(|app| state.apps.get(app).is_some_and(is_autoscaled))
 }
 

@@ -14,8 +14,12 @@ use bramble_protocol::settings::{DROPOUT_TOLERANCE, Declaration, Scope};
 
 impl RequestContext {
     /// Fails below a feature level. `features` is a plural noun.
-    pub(crate) fn require_level(&self, level: u32, features: &'static str) -> Result<(), ApiError> {
-        let is_supported = self.api().store.read(|state| state.level >= level);
+    pub(crate) fn require_level(
+        &self,
+        feature: level::Feature,
+        features: &'static str,
+    ) -> Result<(), ApiError> {
+        let is_supported = self.api().store.read(|state| state.supports(feature));
         is_supported.then_some(()).ok_or(ApiError::UpgradeFirst(features))
     }
 }
@@ -33,17 +37,17 @@ pub(super) fn check_setting(call: &RequestContext, setting: &Declaration) -> Res
 
 /// Refuses a definition that a master with an earlier version would reject or misread.
 pub(super) fn check_definition(state: &State, app: &App) -> Result<(), ApiError> {
-    if state.level < level::LARGE_INPUT && has_new_pattern(app) {
+    if !state.supports(level::LARGE_INPUT) && has_new_pattern(app) {
         let message = "this pattern requires all masters to be upgraded; until then, write \
                        [a-zA-Z0-9_] for \\w";
         Err(ApiError::NotValid { details: vec![FieldError::new("/constraints", message)] })
-    } else if state.level < level::NETWORKS && needs_networks(app) {
+    } else if !state.supports(level::NETWORKS) && needs_networks(app) {
         Err(ApiError::UpgradeFirst("networks"))
-    } else if state.level < level::VOLUMES && needs_volumes(state, app) {
+    } else if !state.supports(level::VOLUMES) && needs_volumes(state, app) {
         Err(ApiError::UpgradeFirst("these volume settings"))
-    } else if state.level < level::DOCKER_LIFECYCLE && app.bound_paths().next().is_some() {
+    } else if !state.supports(level::DOCKER_LIFECYCLE) && app.bound_paths().next().is_some() {
         Err(ApiError::UpgradeFirst("bound paths"))
-    } else if state.level < level::DOCKER_LIFECYCLE && restricts_access(app) {
+    } else if !state.supports(level::DOCKER_LIFECYCLE) && restricts_access(app) {
         Err(ApiError::UpgradeFirst("forward authentication and bound ports"))
     } else if app.mounts_docker_socket() && !state.all_nodes_support(level::DOCKER_LIFECYCLE) {
         let message = "the Docker socket requires all nodes to be upgraded";

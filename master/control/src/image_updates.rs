@@ -138,9 +138,7 @@ fn likely_holders(state: &State, image: &str, mut agents: Vec<AgentId>) -> Vec<A
     let tasks =
         users.flat_map(|record| state.instances_of(&record.app.id)).filter_map(|i| i.task.as_ref());
     let running: Vec<&AgentId> = tasks.map(|task| &task.agent_id).collect();
-    agents.retain(|id| {
-        state.agents.get(id).is_some_and(|agent| agent.level >= level::DOCKER_LIFECYCLE)
-    });
+    agents.retain(|id| state.agent_supports(id, level::DOCKER_LIFECYCLE));
     agents.sort_by_cached_key(|id| !running.contains(&id));
     agents
 }

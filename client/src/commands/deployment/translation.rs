@@ -64,7 +64,7 @@ pub(super) async fn with_nodes(
         Some(level) => (agents.iter().all(|agent| agent.named_volumes), level),
         None => {
             let level = client.call(op::GetStatus::new()).await?.parse()?.feature_level;
-            (level >= level::VOLUMES, level)
+            (level::VOLUMES.is_in(level), level)
         }
     };
     let granted = agents.iter().flat_map(|agent| {
@@ -81,7 +81,7 @@ pub(super) async fn with_nodes(
     let permissions = have_reported.then(|| granted.flatten().collect());
     Ok(Cluster {
         storage,
-        is_current: level >= level::DOCKER_LIFECYCLE,
+        is_current: level::DOCKER_LIFECYCLE.is_in(level),
         permissions,
         has_several_nodes: agents.len() > 1,
         ..cluster

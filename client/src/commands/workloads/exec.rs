@@ -102,7 +102,10 @@ pub async fn attach(client: &Client, task: &str, tty: bool) -> Result<u8> {
 /// Fails unless the masters support the features of Docker's lifecycle. `what` ends with a verb.
 pub async fn require_support(client: &Client, what: &str) -> Result<()> {
     let level = client.call(op::GetStatus::new()).await?.parse()?.feature_level;
-    ensure!(level >= level::DOCKER_LIFECYCLE, "{what} a newer version of bramble on all masters");
+    ensure!(
+        level::DOCKER_LIFECYCLE.is_in(level),
+        "{what} a newer version of bramble on all masters"
+    );
     Ok(())
 }
 

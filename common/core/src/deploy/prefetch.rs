@@ -30,7 +30,7 @@ pub fn needs_prefetch<'a>(
 ) -> impl Iterator<Item = (&'a AppRecord, &'a Task)> {
     let restarts =
         deployment.current_actions().iter().filter(|action| action.kind == ActionKind::Restart);
-    restarts.filter(|_| state.level >= level::PREFETCH).filter_map(|action| {
+    restarts.filter(|_| state.supports(level::PREFETCH)).filter_map(|action| {
         let record = state.apps.get(&action.app_id)?;
         let app = &*record.app;
         let is_staged = deployment.rollouts.get(&app.id).is_some_and(|rollout| rollout.is_staged());

@@ -74,7 +74,7 @@ impl State {
         let apps = self
             .apps
             .values()
-            .filter(|_| self.level >= level::DOCKER_LIFECYCLE)
+            .filter(|_| self.supports(level::DOCKER_LIFECYCLE))
             .map(|record| &*record.app);
         Affinities { state: self, apps: apps.filter(|app| app.has_affinity()).collect() }
     }
@@ -88,7 +88,7 @@ impl State {
 
     /// Returns the running task on an agent whose network namespace a task of `app` would join.
     pub(crate) fn namespace_task(&self, app: &App, agent: &AgentId) -> Option<super::TaskId> {
-        let owner = app.network_owner().filter(|_| self.level >= level::DOCKER_LIFECYCLE)?;
+        let owner = app.network_owner().filter(|_| self.supports(level::DOCKER_LIFECYCLE))?;
         let mut tasks = self.staying_tasks(&owner);
         let found = tasks.find(|task| {
             task.agent_id == *agent
@@ -100,7 +100,7 @@ impl State {
 
     /// Returns the app that `app` follows, if that app runs, but not on this agent.
     pub(crate) fn departed_app(&self, app: &App, agent: &AgentId) -> Option<AppId> {
-        let followed = app.followed_app().filter(|_| self.level >= level::DOCKER_LIFECYCLE)?;
+        let followed = app.followed_app().filter(|_| self.supports(level::DOCKER_LIFECYCLE))?;
         let agents: Vec<&AgentId> =
             self.staying_tasks(&followed).map(|task| &task.agent_id).collect();
         let has_departed = !agents.is_empty() && !agents.contains(&agent);
@@ -117,7 +117,7 @@ impl Affinities<'_> {
     pub fn conflicts(&self, app: &App) -> BTreeMap<AgentId, Ineligibility> {
         let state = self.state;
         let mut conflicts = BTreeMap::new();
-        if state.level < level::DOCKER_LIFECYCLE {
+        if !state.supports(level::DOCKER_LIFECYCLE) {
             return conflicts;
         }
         let has_list = !app.policy().placed_apart().is_empty();
@@ -142,7 +142,7 @@ impl Affinities<'_> {
             };
             let conflict = match is_there {
                 false => AffinityConflict::Without(followed.clone()),
-                true if joins_namespace && agent.level < level::DOCKER_LIFECYCLE => {
+                true if joins_namespace && !agent.supports(level::DOCKER_LIFECYCLE) => {
                     AffinityConflict::Unsupported
                 }
                 true => continue,

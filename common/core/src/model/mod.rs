@@ -3,6 +3,7 @@
 mod affinity;
 mod backup;
 pub(crate) mod calendar;
+mod compat;
 mod deployment;
 mod framework;
 mod group;

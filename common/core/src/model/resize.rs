@@ -65,7 +65,7 @@ impl App {
         let is_resizable = self.pod.is_none()
             && [self, previous].iter().all(|app| !app.policy().resizes_by_restart());
         let may_keep =
-            is_resizable || (level >= level::ROUTING_LABELS && self.has_size_of(previous));
+            is_resizable || (level::ROUTING_LABELS.is_in(level) && self.has_size_of(previous));
         may_keep && self.task_config(level) == previous.task_config(level)
     }
 
@@ -81,7 +81,7 @@ impl App {
             ..self.config()
         };
         app.labels.retain(|name, _| !Label::changes_in_place(name, level));
-        if level >= level::ROUTING_LABELS {
+        if level::ROUTING_LABELS.is_in(level) {
             let mappings =
                 app.container.iter_mut().flat_map(|container| &mut container.port_mappings);
             let containers = app.pod.iter_mut().flat_map(|pod| &mut pod.containers);

@@ -73,7 +73,7 @@ struct VolumeNeeds<'a> {
 impl<'a> VolumeNeeds<'a> {
     /// Returns `None` if the instance has no volumes.
     fn of(state: &'a State, app: &App, reservation: Option<&Reservation>) -> Option<Self> {
-        if state.level < level::VOLUMES || !(app.is_resident() || app.has_external_volumes()) {
+        if !state.supports(level::VOLUMES) || !(app.is_resident() || app.has_external_volumes()) {
             return None;
         }
         let named = state.named_volumes_of(app);
@@ -160,7 +160,7 @@ fn paused(state: &State, app: &App) -> Option<VolumeConflict> {
 
 /// Finds a task of a removed or stopped app that may still write to a volume to which `app` writes.
 fn previous_writer(state: &State, app: &App) -> Option<VolumeConflict> {
-    let names = app.written_volumes().filter(|_| state.level >= level::VOLUME_FENCING);
+    let names = app.written_volumes().filter(|_| state.supports(level::VOLUME_FENCING));
     names.filter_map(|name| state.volume_named(name)).find_map(|(id, volume)| {
         let writes = |other: &App| other.written_volumes().any(|name| name == volume.name);
         let (instance, _) = state.tasks_mounting(id).find(|(instance, _)| {

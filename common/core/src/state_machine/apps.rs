@@ -84,7 +84,7 @@ pub(super) fn deploy_change(
     let deployment = deployment(state, id, &draft, request.rollback_of.clone())?;
     // Nothing below this point can fail.
     let is_untrusted = |id: &&AppId| {
-        state.level >= level::TRUSTED_VERSIONS
+        state.supports(level::TRUSTED_VERSIONS)
             && state.rollout(id).is_some_and(|rollout| !rollout.is_trusted())
     };
     let untrusted: BTreeSet<AppId> = draft.apps.keys().filter(is_untrusted).cloned().collect();
@@ -238,7 +238,7 @@ fn overlay<K: Ord + Clone, V: Clone>(base: &mut BTreeMap<K, V>, drafted: &BTreeM
 fn put(state: &mut State, app: Arc<App>, is_trusted: bool, events: &mut Vec<Event>) {
     let id = app.id.clone();
     let version = app.version;
-    let is_healthy = state.level >= level::HISTORY && state.has_healthy_task(&id);
+    let is_healthy = state.supports(level::HISTORY) && state.has_healthy_task(&id);
     let Some(record) = state.apps.get_mut(&id) else {
         return create(state, app, events);
     };
@@ -313,7 +313,7 @@ fn prune_versions(state: &mut State, id: &AppId) {
     let used = used_versions(state, id);
     let Some(record) = state.apps.get_mut(id) else { return };
     let mut surplus = record.versions.len().saturating_sub(APP_VERSIONS_MAX as usize);
-    if surplus > 0 && state.level >= level::SCALING {
+    if surplus > 0 && level::SCALING.is_in(state.level) {
         // Prune scaling-only versions first, so that each configuration is retained as long as
         // possible.
         let mut newer_configs = vec![record.app.last_config_change];
@@ -337,7 +337,7 @@ fn prune_versions(state: &mut State, id: &AppId) {
         position += 1;
         position > surplus || used.contains(&app.version)
     });
-    if state.level >= level::LARGE_INPUT {
+    if level::LARGE_INPUT.is_in(state.level) {
         let previous = record.versions.last().map(|app| app.version);
         let needed = [previous, record.rollback_target().map(|app| app.version)];
         let mut bytes: usize = record.versions.iter().map(|app| app.size_bytes()).sum();

@@ -122,7 +122,7 @@ fn check(
             {
                 return Err(RefusedAssignment::NotReserved);
             }
-            (Some(current), Some(wanted)) if state.level >= level::VOLUMES => {
+            (Some(current), Some(wanted)) if state.supports(level::VOLUMES) => {
                 Some(current.extended(wanted))
             }
             (current, wanted) => current.or(wanted),

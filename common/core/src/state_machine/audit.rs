@@ -18,7 +18,7 @@ pub(super) fn record_request(
     requester: &Requester,
     events: &[Event],
 ) {
-    if state.level < level::AUDIT_LOG {
+    if !state.supports(level::AUDIT_LOG) {
         return;
     }
     let mut entries: BTreeMap<AppId, AuditEntry> = BTreeMap::new();

@@ -80,7 +80,7 @@ fn add(state: &mut State, record: &RestoredRecord) {
             (state.now, state.overlay.since) = (state.now.max(*now), *networks_since);
         }
         RestoredRecord::Settings(settings)
-            if state.level >= level::RESTORED_SETTINGS || state.settings.is_default() =>
+            if state.supports(level::RESTORED_SETTINGS) || state.settings.is_default() =>
         {
             // No task is running that a new network range would stop.
             networks::put_settings(state, settings);

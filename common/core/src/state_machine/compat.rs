@@ -18,17 +18,17 @@ use std::borrow::Cow;
 pub(super) fn raise_level(state: &mut State, level: u32) -> Result<Vec<Event>, Rejection> {
     let before = state.level;
     state.level = before.max(level);
-    if before < SUBNETS && state.level >= SUBNETS {
+    if !SUBNETS.is_in(before) && state.supports(SUBNETS) {
         let agents: Vec<AgentId> = state.agents.keys().cloned().collect();
         agents.iter().for_each(|agent_id| state.allocate_subnet(agent_id));
     }
-    if before < NETWORKS && state.level >= NETWORKS {
+    if !NETWORKS.is_in(before) && state.supports(NETWORKS) {
         state.overlay.since = Some(state.now);
     }
-    if before < VOLUMES && state.level >= VOLUMES {
+    if !VOLUMES.is_in(before) && state.supports(VOLUMES) {
         record_reservations(state);
     }
-    if before < VOLUME_RECORDS && state.level >= VOLUME_RECORDS {
+    if !VOLUME_RECORDS.is_in(before) && state.supports(VOLUME_RECORDS) {
         complete_volume_records(state);
     }
     Ok(Vec::new())
@@ -63,7 +63,7 @@ fn complete_volume_records(state: &mut State) {
 
 /// Removes the node from a reservation, unless the level stores it there.
 pub(super) fn stored_reservation(state: &State, reservation: Reservation) -> Reservation {
-    if state.level < VOLUME_RECORDS {
+    if !state.supports(VOLUME_RECORDS) {
         return reservation;
     }
     Reservation { volumes: reservation.volumes, ..Reservation::default() }
@@ -101,17 +101,17 @@ pub(super) fn forget_copies(
 /// Removes the fields of an agent's record that the level does not store.
 pub(super) fn stored_agent(state: &State, agent: Agent) -> Agent {
     Agent {
-        reach: if state.level >= REACH { agent.reach } else { <_>::default() },
-        tunnel: agent.tunnel.filter(|_| state.level >= NETWORKS),
-        storage: agent.storage.filter(|_| state.level >= VOLUMES),
-        level: if state.level >= DOCKER_LIFECYCLE { agent.level } else { 0 },
+        reach: if state.supports(REACH) { agent.reach } else { <_>::default() },
+        tunnel: agent.tunnel.filter(|_| state.supports(NETWORKS)),
+        storage: agent.storage.filter(|_| state.supports(VOLUMES)),
+        level: if state.supports(DOCKER_LIFECYCLE) { agent.level } else { 0 },
         ..agent
     }
 }
 
 /// Removes the parts of a status update that the level does not store.
 pub(super) fn stored_status<'a>(state: &State, status: &'a TaskStatus) -> Cow<'a, TaskStatus> {
-    if state.level >= DOCKER_LIFECYCLE {
+    if state.supports(DOCKER_LIFECYCLE) {
         return Cow::Borrowed(status);
     }
     let mut status = TaskStatus { image_digests: <_>::default(), ..status.clone() };
@@ -127,18 +127,18 @@ pub(super) fn stored_status<'a>(state: &State, status: &'a TaskStatus) -> Cow<'a
 }
 
 pub(super) fn stored_reason(state: &State, reason: Option<ExitReason>) -> Option<ExitReason> {
-    reason.filter(|_| state.level >= EXIT_REASONS)
+    reason.filter(|_| state.supports(EXIT_REASONS))
 }
 
 /// Returns the message of a run whose node was lost, if the level has its own.
 pub(super) fn node_lost_message(state: &State) -> Option<&'static str> {
-    (state.level < EXIT_REASONS)
+    (!state.supports(EXIT_REASONS))
         .then_some("its machine went away: it may have ended its work or not")
 }
 
 /// Marks a volume without a record for deletion by its agent.
 pub(super) fn release_unrecorded(state: &mut State, node: Option<&AgentId>, volume: LocalVolume) {
-    if let Some(agent_id) = node.filter(|_| state.level < VOLUMES) {
+    if let Some(agent_id) = node.filter(|_| !state.supports(VOLUMES)) {
         let released = state.legacy_released.entry(agent_id.clone()).or_default();
         released.insert(volume.id, volume.size_bytes);
     }

@@ -62,7 +62,7 @@ pub(super) fn record(state: &mut State, id: &FrameworkId, task_id: &str, mut sta
 }
 
 pub(super) fn count_ended(state: &mut State, ended: MesosState) {
-    if state.level >= level::FRAMEWORK_RESULTS {
+    if state.supports(level::FRAMEWORK_RESULTS) {
         *state.ended_tasks.entry(ended).or_default() += 1;
     }
 }
@@ -174,7 +174,7 @@ pub(super) fn container_exited(
     report: &TaskStatus,
 ) {
     let run = state.instances.get(id).and_then(|instance| instance.owner.framework()).cloned();
-    if let Some(run) = run.filter(|_| state.level >= level::FRAMEWORK_RESULTS) {
+    if let Some(run) = run.filter(|_| state.supports(level::FRAMEWORK_RESULTS)) {
         for update in &report.executor_updates {
             self::report(
                 state,

@@ -204,7 +204,7 @@ pub(super) fn record_history(state: &mut State, draft: &Draft, changed: &BTreeSe
         dropped += 1;
     }
     state.group_history.drain(..dropped);
-    if state.level >= level::LARGE_INPUT {
+    if state.supports(level::LARGE_INPUT) {
         let mut bytes = 0;
         let fitting = state.group_history.iter().rev().take_while(|change| {
             bytes += change.apps.values().flatten().map(|app| app.size_bytes()).sum::<usize>();

@@ -13,7 +13,7 @@ pub(super) fn name(state: &mut State, images: &BTreeMap<String, BTreeSet<String>
         let is_same = state.image_names.get(name).is_some_and(|image| image.digests == *digests);
         if digests.is_empty() {
             drop(state.image_names.remove(name))
-        } else if !is_same || state.level < level::DOCKER_LIFECYCLE {
+        } else if !is_same || !state.supports(level::DOCKER_LIFECYCLE) {
             insert(&mut state.image_names, name, digests.clone(), state.now);
         }
     }
@@ -87,7 +87,7 @@ pub(super) fn prune_first_pulls(AppRecord { app, versions, first_pulls, .. }: &m
 /// Sets the digests of a submitted definition. It keeps those of the stored version that it equals
 /// apart from in-place changes, so that scaling, restarts and rollbacks never change the code.
 pub(super) fn assign_digests(state: &State, submitted: &mut Arc<App>) {
-    if state.level < level::DOCKER_LIFECYCLE
+    if !state.supports(level::DOCKER_LIFECYCLE)
         || (submitted.image_digests.is_empty() && submitted.tagged_images().next().is_none())
     {
         return;

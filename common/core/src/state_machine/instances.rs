@@ -100,7 +100,7 @@ fn stop(state: &mut State, ids: &[InstanceId], wipe: bool) -> Vec<Event> {
             events.extend(runs::stop(state, std::slice::from_ref(id), false));
             continue;
         }
-        instance.wiped |= wipe && state.level >= level::RETAINED_DATA;
+        instance.wiped |= wipe && level::RETAINED_DATA.is_in(state.level);
         let goal = if parks { Goal::Stopped } else { Goal::Decommissioned };
         if instance.goal == Goal::Decommissioned || instance.goal == goal {
             continue;
@@ -126,7 +126,7 @@ fn parks(state: &State, id: &InstanceId) -> bool {
         others.all(|other| other.goal == Goal::Decommissioned)
     };
     instance.reservation.is_some()
-        || (state.level >= level::DOCKER_LIFECYCLE && record.app.restarts_in_place() && is_last())
+        || (state.supports(level::DOCKER_LIFECYCLE) && record.app.restarts_in_place() && is_last())
 }
 
 /// Parks or removes an instance whose last task has exited and that will not be relaunched.

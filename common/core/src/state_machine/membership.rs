@@ -82,10 +82,10 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
     let record = compat::stored_agent(state, Agent { reachable: was_reachable, ..agent.clone() });
     let previous = state.agents.insert(agent.id.clone(), record);
     networks::allocate_subnets(state);
-    if state.level >= level::SUBNETS {
+    if state.supports(level::SUBNETS) {
         state.allocate_subnet(&agent.id);
     }
-    if state.level >= level::REACH {
+    if state.supports(level::REACH) {
         rename_tasks(state, &agent.id);
     }
     if previous.is_none() {

@@ -73,7 +73,7 @@ pub(super) fn put_settings(state: &mut State, settings: &ClusterSettings) -> Vec
 /// Creates the networks that an applied command's definitions use for the first time, and removes
 /// the networks of Compose projects that have lost their last app.
 pub(super) fn follow(state: &mut State, command: &Command, definitions: &[Arc<App>]) {
-    if state.level < level::NETWORKS {
+    if !state.supports(level::NETWORKS) {
         return;
     }
     definitions.iter().for_each(|app| create_missing(state, app));

@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 /// Retains or releases the data of a removed instance.
 pub(super) fn retain_or_release(state: &mut State, instance: Instance) {
     let Some(reservation) = instance.reservation else { return };
-    if instance.wiped || state.level < level::RETAINED_DATA {
+    if instance.wiped || !state.supports(level::RETAINED_DATA) {
         return release(state, reservation);
     }
     let node = state.node_of(&reservation).cloned();
@@ -26,7 +26,7 @@ pub(super) fn retain_or_release(state: &mut State, instance: Instance) {
 }
 
 pub(super) fn retain(state: &mut State, instance_id: InstanceId, data: RetainedData) {
-    if state.level < level::VOLUME_RECORDS {
+    if !state.supports(level::VOLUME_RECORDS) {
         state.legacy_retained.insert(instance_id, data);
         return;
     }
@@ -75,7 +75,7 @@ pub(super) fn release_orphan(state: &mut State, agent_id: AgentId, id: &VolumeId
 }
 
 fn release_copy(state: &mut State, agent_id: AgentId, id: &VolumeId, volume: &VolumeRecord) {
-    if state.level < level::VOLUME_RECORDS {
+    if !state.supports(level::VOLUME_RECORDS) {
         state
             .legacy_released
             .entry(agent_id)
@@ -148,7 +148,7 @@ pub(super) fn revive(state: &mut State, id: &InstanceId) {
 /// Instances whose data the new app can use are parked once they stop, and later reused with their
 /// data.
 pub(super) fn inherit(state: &mut State, app: &App) {
-    if state.level < level::RETAINED_DATA {
+    if !state.supports(level::RETAINED_DATA) {
         return;
     }
     let is_usable = |r: &Reservation| state.fits(r, app) && state.is_in_reach(r);

@@ -51,7 +51,7 @@ pub(super) fn roll_back(
         rollback_of: Some(rollback_of),
     };
     let (version, mut events) = apps::deploy_change(state, &request)?;
-    if state.level >= level::HISTORY {
+    if state.supports(level::HISTORY) {
         for (id, version) in before {
             let (at, reason) = (state.now, reason.clone());
             if let Some(record) = state.apps.get_mut(&id) {

@@ -86,7 +86,7 @@ pub(super) fn add(
     if let Some(record) = state.jobs.get_mut(name).map(Arc::make_mut) {
         record.succeeded_parents.clear();
     }
-    if state.level >= level::JOB_QUEUE {
+    if state.supports(level::JOB_QUEUE) {
         // Dependent jobs must wait for this run instead of starting on the success of an earlier
         // run.
         for child in state.jobs.values_mut().filter(|child| child.succeeded_parents.contains(name))

@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// the app has scaled to zero, or is being rolled back.
 pub(super) fn raise_stale_instance_count(state: &State, app: &mut Arc<App>) {
     let config_changed =
-        |record: &&AppRecord| state.level >= level::JOBS && !app.has_config_of(&record.app);
+        |record: &&AppRecord| state.supports(level::JOBS) && !app.has_config_of(&record.app);
     let Some(record) = state.apps.get(&app.id).filter(config_changed) else { return };
     let is_rollback =
         record.at_version(app.version).is_some_and(|stored| stored.has_config_of(app));

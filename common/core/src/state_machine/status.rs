@@ -158,7 +158,7 @@ fn handle_exit(
     }
     record_failure(state, id, task, status);
     if let Some(record) = state.apps.get_mut(&app_id)
-        && state.level >= level::DOCKER_LIFECYCLE
+        && level::DOCKER_LIFECYCLE.is_in(state.level)
         && record.app.policy().has_docker_lifecycle()
     {
         record.last_task = Some((task.id.clone(), task.agent_id.clone()));
@@ -190,7 +190,7 @@ fn handle_exit(
 }
 
 fn completes(state: &State, app: &App) -> bool {
-    state.level >= level::VOLUMES && app.policy().runs_to_completion()
+    state.supports(level::VOLUMES) && app.policy().runs_to_completion()
 }
 
 /// Delays the next launch. With `is_stable_version`, only launches of a rollout's stable version
@@ -215,7 +215,7 @@ fn delay_launch(
 /// Records a task failure for users. Marathon's `lastTaskFailure` is not set for tasks that
 /// finished or that a user stopped.
 fn record_failure(state: &mut State, id: &InstanceId, task: &Task, status: &TaskStatus) {
-    let (now, has_history) = (state.now, state.level >= level::HISTORY);
+    let (now, has_history) = (state.now, state.supports(level::HISTORY));
     let Some(instance) = state.instances.get(id) else { return };
     // A task with goal Running is killed only by its agent, and only for failing health checks.
     let unhealthy = has_history

@@ -15,7 +15,7 @@ pub(super) fn change(
     change: &UserChange,
 ) -> Result<Vec<Event>, Rejection> {
     let (now, full) = (state.now, state.users.len() >= USERS_MAX as usize);
-    let has_logins = state.level >= level::LOGINS;
+    let has_logins = state.supports(level::LOGINS);
     let unknown = || Rejection::UserUnknown(name.to_string());
     let user = match change {
         UserChange::Remove => {

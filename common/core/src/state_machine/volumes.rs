@@ -191,7 +191,7 @@ fn set_replica(
 /// Creates the named volumes that definitions use for the first time, and applies their replication
 /// labels.
 pub(super) fn follow(state: &mut State, definitions: &[Arc<App>]) {
-    if state.level < level::VOLUMES {
+    if !state.supports(level::VOLUMES) {
         return;
     }
     for app in definitions.iter().filter(|app| app.has_local_data()) {
@@ -255,7 +255,7 @@ pub(super) fn attach(
     task: &mut Task,
 ) {
     let app = state.instances.get(instance_id).and_then(|instance| state.app_to_place(instance));
-    let has_volumes = |app: &&App| state.level >= level::VOLUMES && app.has_local_data();
+    let has_volumes = |app: &&App| state.supports(level::VOLUMES) && app.has_local_data();
     let Some(app) = app.filter(has_volumes).cloned() else { return };
     create_missing(state, &app);
     let replication = app.policy().replication();

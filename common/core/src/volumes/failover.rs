@@ -106,7 +106,7 @@ pub(super) fn automatic(
     let unreachable_since = state.unreachable_since.get(owner).copied();
     let waited_ms = match unreachable_since {
         Some(_) => seen.unreachable_ms.get(owner).copied().max(silent_ms(id, owner, seen))?,
-        None => seen.failing_for(id, owner).filter(|_| state.level >= level::VOLUME_FENCING)?,
+        None => seen.failing_for(id, owner).filter(|_| state.supports(level::VOLUME_FENCING))?,
     };
     if waited_ms < volume.failover_after_ms()? {
         return None;

@@ -41,7 +41,7 @@ fn policy_labels_change_in_place_from_their_feature_level() {
         ] {
             let after = labelled(before.clone(), name, value);
             assert!(!restarts(LEVEL, before.clone(), after.clone()), "{name}");
-            assert!(restarts(ROUTING_LABELS - 1, before.clone(), after), "{name}");
+            assert!(restarts(ROUTING_LABELS.first_level() - 1, before.clone(), after), "{name}");
         }
     }
 }

@@ -184,14 +184,14 @@ fn the_networks_of_a_project_go_with_their_last_app() {
 #[test]
 fn an_app_from_before_networks_stays_on_the_bridge_until_it_is_redeployed() {
     let mut cluster = TestCluster::empty();
-    cluster.must(Command::RaiseLevel { level: level::NETWORKS - 1 });
+    cluster.must(Command::RaiseLevel { level: level::NETWORKS.first_level() - 1 });
     cluster.must(Command::AdmitNode { node: node("n0") });
     cluster.must(Command::RegisterAgent { agent: peer(0) });
     for id in ["/changed", "/restarted"] {
         deploy(&mut cluster, on("back", app(id, 1)));
     }
     assert!(cluster.state.overlay.is_default(), "an older master would drop these fields");
-    cluster.must(Command::RaiseLevel { level: level::NETWORKS });
+    cluster.must(Command::RaiseLevel { level: level::NETWORKS.first_level() });
     cluster.must(Command::RegisterAgent { agent: peer(0) });
     deploy(&mut cluster, on("back", app("/changed", 2)));
     assert_eq!((networks(&cluster).len(), cluster.state.task_addresses().len()), (0, 0));

@@ -30,7 +30,7 @@ pub(crate) async fn code(call: &RequestContext) -> Result<String, ApiError> {
     if !api.store.read(|state| state.users.is_empty()) {
         return Err(ApiError::HasUsers);
     }
-    if api.store.read(|state| state.level) < level::USERS {
+    if !api.store.read(|state| state.supports(level::USERS)) {
         return Err(ApiError::UsersUnsupported);
     }
     if let Some(code) = stored_code(&call.shared)? {

@@ -82,12 +82,8 @@ pub(super) async fn begin(
         let id = Some(target.task_id.as_str()).filter(|id| TaskId::is_of_app(id));
         return Err(ApiError::NotRunning(id.unwrap_or(name).into()));
     }
-    let is_supported = |state: &State| {
-        state
-            .agents
-            .get(&target.agent_id)
-            .is_some_and(|agent| agent.level >= level::DOCKER_LIFECYCLE)
-    };
+    let is_supported =
+        |state: &State| state.agent_supports(&target.agent_id, level::DOCKER_LIFECYCLE);
     if !options.is_default() && !call.api().store.read(is_supported) {
         return Err(ApiError::Argument(
             "this needs a newer version of bramble on the masters and on the task's node".into(),

@@ -124,7 +124,7 @@ pub(crate) async fn load(
 /// Records in the cluster state which digests the loaded names refer to from now on.
 async fn record_names(shared: &Shared, images: &[ImageView]) {
     let api = &shared.api;
-    if images.is_empty() || api.store.read(|state| state.level) < level::IMAGE_NAMES {
+    if images.is_empty() || !api.store.read(|state| state.supports(level::IMAGE_NAMES)) {
         return;
     }
     let mut names: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -211,7 +211,7 @@ async fn remove_all(
     if let (true, Some(last_error)) = (images.is_empty(), last_error) {
         return Err(last_error);
     }
-    if !images.is_empty() && call.api().store.read(|state| state.level) >= level::IMAGE_NAMES {
+    if !images.is_empty() && call.api().store.read(|state| state.supports(level::IMAGE_NAMES)) {
         let names = images.keys().map(|name| (name.clone(), BTreeSet::new())).collect();
         change::commit(call, Command::NameImages { images: names }).await?;
     }

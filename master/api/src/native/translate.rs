@@ -160,8 +160,8 @@ fn storage(state: &State) -> Option<Storage> {
         app: volume.instance_of.as_ref().map(ToString::to_string),
         description: String::new(),
     });
-    let is_supported =
-        state.level >= level::VOLUMES && state.agents.values().all(|agent| agent.storage.is_some());
+    let is_supported = state.supports(level::VOLUMES)
+        && state.agents.values().all(|agent| agent.storage.is_some());
     is_supported.then(|| Storage {
         volumes: volumes.collect(),
         keeps_persistent_volumes: true,

@@ -46,7 +46,7 @@ pub(crate) fn status(call: &RequestContext) -> Tunnels {
 /// # Errors
 /// The client may not deploy, or the check cannot be committed.
 pub(crate) async fn check(call: &RequestContext) -> Result<Tunnels, ApiError> {
-    if call.api().store.read(|state| state.level < level::NETWORKS) {
+    if call.api().store.read(|state| !state.supports(level::NETWORKS)) {
         return Ok(status(call));
     }
     let mut offers = call.api().leader_state.offers.watch();
@@ -113,7 +113,7 @@ impl Observation<'_> {
         let state = self.state;
         let mut agents: Vec<&Agent> = state.agents.values().collect();
         agents.sort_by_key(|agent| &agent.name);
-        let problems: Vec<TunnelProblem> = if state.level < level::NETWORKS {
+        let problems: Vec<TunnelProblem> = if !state.supports(level::NETWORKS) {
             vec![TunnelProblem {
                 kind: TunnelProblemKind::Unsupported,
                 node: "cluster".into(),

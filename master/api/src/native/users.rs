@@ -254,7 +254,7 @@ fn current_user(call: &RequestContext) -> Result<&str, ApiError> {
 }
 
 async fn commit(call: &RequestContext, name: &str, change: UserChange) -> Result<(), ApiError> {
-    if call.api().store.read(|state| state.level) < level::USERS {
+    if !call.api().store.read(|state| state.supports(level::USERS)) {
         return Err(ApiError::UsersUnsupported);
     }
     // Two administrators must not remove each other at the same time.

@@ -12,11 +12,9 @@ use super::limits::RELAYED_WAITING_MAX;
 use super::{Api, ApiConfig, Listeners, LocalStateSource, bind, serve};
 use crate::artifact_store::Artifacts;
 use crate::log_levels::{LogLevel, LogLevels, LogLevelsError, ROOT_LOGGER};
-use bramble_core::command::{Command, Entry, Requester};
-use bramble_core::model::{AppId, NodeId, State};
+use bramble_core::model::{NodeId, State};
 use bramble_master::events::{self, Hub};
 use bramble_master::masters::{LeaderRoute, Relayed};
-use bramble_master::propose::{Committed, Propose, ProposeError, ProposeFuture};
 use bramble_master::store::Store;
 use bramble_master::vault::Vault;
 use bramble_net::{CloseReason, HttpsCa, NodeKey, web_server_with};
@@ -31,7 +29,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc::{self, Sender};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// A fake that records log level changes without applying them.

@@ -16,7 +16,7 @@ async fn patch(node: &Node, query: &str, body: &Value) -> TestResponse {
 #[tokio::test]
 async fn settings_are_changed_and_reset() {
     let node = node().await;
-    node.edit(|state| state.level = level::DOCKER_LIFECYCLE);
+    node.edit(|state| state.level = level::DOCKER_LIFECYCLE.first_level());
     let defaults = json!({
         "dropout-tolerance": "auto", "network-range": "auto", "network-transport": "wireguard",
         "cluster-address": "none", "trusted-proxies": "none",
@@ -78,7 +78,7 @@ async fn an_invalid_value_changes_nothing() {
         let response = patch(&node, "", &json!({ "dropout-tolerance": "9s", name: value })).await;
         assert!(response.status == 422 && response.text.contains(message), "{value}: {response:?}");
     }
-    node.edit(|state| state.level = level::NETWORKS - 1);
+    node.edit(|state| state.level = level::NETWORKS.first_level() - 1);
     let both = json!({ "dropout-tolerance": "9s", "network-transport": "plain" });
     assert_eq!(patch(&node, "", &both).await.status, 409);
     assert!(node.memory.commands.lock().is_empty());

@@ -97,7 +97,7 @@ async fn persistent_volumes_cannot_shrink_or_be_removed() {
     let node = node().await;
     let too_early = node.request("PUT", "/v2/apps/db?force=true", r#"{"mem":32}"#).await;
     assert_eq!(too_early.status, 409, "{}", too_early.text);
-    node.edit(|state| state.level = bramble_core::level::VOLUMES);
+    node.edit(|state| state.level = bramble_core::level::VOLUMES.first_level());
     let volumes = |size: u32| {
         json!({"container": {"type": "MESOS", "volumes":
             [{"containerPath": "data", "mode": "RW", "persistent": {"size": size}}]}})

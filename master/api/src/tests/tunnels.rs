@@ -123,7 +123,7 @@ async fn old_and_unreachable_nodes_fail_the_check() {
         (vec!["node2 unsupported".into()], &json!(false))
     );
     // Masters of the previous version could not read the command.
-    node.edit(|state| state.level = level::NETWORKS - 1);
+    node.edit(|state| state.level = level::NETWORKS.first_level() - 1);
     node.memory.commands.lock().clear();
     assert_eq!(problems(&node.request("POST", CHECK, "").await.json()), ["cluster unsupported"]);
     assert!(node.memory.commands.lock().is_empty());

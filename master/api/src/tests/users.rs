@@ -41,7 +41,7 @@ pub(super) async fn with(
 
 async fn node_with_users() -> Node {
     let node = Node::start().await;
-    node.edit(|state| state.level = level::USERS);
+    node.edit(|state| state.level = level::USERS.first_level());
     for (name, permissions) in [("joe", json!({"/shop": "operate"})), ("ann", json!({"/": "view"}))]
     {
         let user = json!({"password": format!("{name}-password"), "rights": permissions});
@@ -322,7 +322,7 @@ async fn the_web_ui_has_a_session_login() {
 #[tokio::test]
 async fn the_setup_code_creates_exactly_one_user() {
     let node = Node::start().await;
-    node.edit(|state| state.level = level::USERS);
+    node.edit(|state| state.level = level::USERS.first_level());
     let code = async || root(&node, "POST", "/v1/bramble/first-user", &json!({})).await;
     let first = code().await.json()["code"].as_str().expect("a code").to_string();
     assert_eq!(code().await.json()["code"], json!(first), "the setup code is stable");
@@ -357,7 +357,7 @@ async fn a_chosen_setup_code_or_its_hash_creates_the_first_user() {
     let hash = "$y$j75$abcdefghijklmnop1234A.$xySnsZx6A2sNJZd.QB94YhFcEe55n99D9D5AU7IE3GC";
     for chosen in ["thorny berries", hash] {
         let node = Node::set_up(Setup { setup_code: Some(chosen), ..Setup::default() }).await;
-        node.edit(|state| state.level = level::USERS);
+        node.edit(|state| state.level = level::USERS.first_level());
         let mut client = node.tcp().await;
         assert!(client.request("GET", "/ui/login", &[], "").await.text.contains("/ui/first-user"));
         for (code, status) in
@@ -376,7 +376,7 @@ const BROWSER: [(&str, &str); 2] = [("Host", "pi-1.local:8080"), ("Accept", "tex
 #[tokio::test]
 async fn creating_the_first_user_over_http_ends_with_a_confirmation_and_a_link_to_https() {
     let node = Node::set_up(Setup { https: true, ..Setup::default() }).await;
-    node.edit(|state| state.level = level::USERS);
+    node.edit(|state| state.level = level::USERS.first_level());
     let code = root(&node, "POST", "/v1/bramble/first-user", &json!({})).await.json();
     let form = format!("code={}&user=ann&password=ann-password", code["code"].as_str().unwrap());
     let mut client = node.tcp().await;
@@ -396,7 +396,7 @@ async fn creating_the_first_user_over_http_ends_with_a_confirmation_and_a_link_t
 #[tokio::test]
 async fn forms_on_http_pages_lead_to_a_link_instead_of_a_redirect_to_https() {
     let node = Node::set_up(Setup { https: true, ..Setup::default() }).await;
-    node.edit(|state| state.level = level::USERS);
+    node.edit(|state| state.level = level::USERS.first_level());
     let user = json!({"password": "ann-password", "rights": {"/": "view"}});
     assert_eq!(root(&node, "PUT", "/v1/bramble/users/ann", &user).await.status, 201);
     let mut client = node.tcp().await;
@@ -421,7 +421,7 @@ async fn invalid_users_are_rejected_with_the_reason() {
     };
     let valid = json!({"password": "long enough", "rights": {"/": "view"}});
     assert_eq!(put("joe", valid.clone()).await.status, 409, "the feature level is too low");
-    node.edit(|state| state.level = level::USERS);
+    node.edit(|state| state.level = level::USERS.first_level());
     for (name, body, expected) in [
         ("a:b", valid.clone(), "invalid name"),
         ("joe", json!({"password": "short", "rights": {"/": "view"}}), "8 characters"),
@@ -464,7 +464,7 @@ async fn a_client_that_times_out_during_the_password_check_succeeds_later() {
 async fn volumes_are_protected_by_the_permissions_of_their_group() {
     const VOLUMES: &str = "/v1/bramble/volumes";
     let node = node_with_users().await;
-    node.edit(|state| state.level = level::VOLUMES);
+    node.edit(|state| state.level = level::VOLUMES.first_level());
     let (joe, ann) = (basic("joe", "joe-password"), basic("ann", "ann-password"));
     assert_eq!(root(&node, "POST", VOLUMES, &json!({"name": "payroll"})).await.status, 201);
     for (group, status) in [("/", 403), ("/shop", 201)] {

@@ -136,7 +136,7 @@ impl Voter {
     /// Without them, no leader could be elected, and reads and leases would fail too.
     async fn wait_until_replaceable(&self) {
         let disk_works = |peer: NodeId| async move {
-            let request = if self.store.read(|state| state.level) >= level::DISK_CHECKS {
+            let request = if self.store.read(|state| state.supports(level::DISK_CHECKS)) {
                 RaftRequest::CheckDisk
             } else {
                 RaftRequest::PreVote(None)

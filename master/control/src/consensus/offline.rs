@@ -168,7 +168,7 @@ async fn write_single_voter_snapshot(
 ) -> Result<Vec<(NodeId, String)>, ConsensusError> {
     let index = jump_index(state.applied_index, clock);
     let removed = remove_other_masters(&mut state, node, index);
-    if state.level >= level::KV {
+    if state.supports(level::KV) {
         state.kv.skip_to(index);
     }
     let log_id = LogId::new(CommittedLeaderId::new(term, id), index);

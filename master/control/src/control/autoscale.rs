@@ -79,7 +79,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
 
 /// Returns the scaling policies of autoscaled apps.
 fn policies(state: &State) -> BTreeMap<AppId, Policy> {
-    if state.level < level::SCALING {
+    if !state.supports(level::SCALING) {
         return BTreeMap::new();
     }
     let policy_of = |record: &bramble_core::model::AppRecord| policy(&record.app);
@@ -89,7 +89,7 @@ fn policies(state: &State) -> BTreeMap<AppId, Policy> {
 /// Returns whether every node can wake an app that was scaled to zero. This was introduced together
 /// with jobs; older gateways neither count nor hold connections.
 fn all_can_wake(control: &Control) -> bool {
-    control.store.read(|state| state.level >= level::JOBS)
+    control.store.read(|state| state.supports(level::JOBS))
         && control.leader_state.offers.current().iter().all(|offer| offer.supports_jobs)
 }
 

@@ -47,7 +47,7 @@ fn due_apps(state: &State, date: Time) -> Vec<AppId> {
                 && state.locked_by([&record.app.id]).is_empty()
         })
     };
-    let apps = state.apps.values().filter(|_| state.level >= level::DOCKER_LIFECYCLE);
+    let apps = state.apps.values().filter(|_| state.supports(level::DOCKER_LIFECYCLE));
     apps.filter(is_due).map(|record| record.app.id.clone()).collect()
 }
 

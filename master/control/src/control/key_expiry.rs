@@ -27,7 +27,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
 /// Records the remaining TTLs before this master gives up its leadership, if it has it.
 pub async fn count_ttls(store: &Store, propose: &dyn Propose) {
     let has_ttls = store
-        .read(|state| state.level >= level::COUNTED_TTLS && state.kv.next_deadline().is_some());
+        .read(|state| state.supports(level::COUNTED_TTLS) && state.kv.next_deadline().is_some());
     let Some((then, at)) = store.keys.checked.lock().filter(|_| has_ttls) else { return };
     let until = then.plus_ms(at.elapsed().as_millis().try_into().unwrap_or(0));
     // Without it, the keys only live longer.
@@ -46,7 +46,7 @@ async fn expire_keys(control: &Control) {
         let (now, instant, next, counts) = store.read(|state| {
             let next = state.kv.next_deadline();
             store.keys.set_deadline(next);
-            (store.now(), Instant::now(), next, state.level >= level::COUNTED_TTLS)
+            (store.now(), Instant::now(), next, state.supports(level::COUNTED_TTLS))
         });
         let is_continuous = store.keys.checked.lock().is_some_and(|(then, at)| {
             u128::from(now.since_ms(then).saturating_sub(JUMP_MS)) <= (instant - at).as_millis()

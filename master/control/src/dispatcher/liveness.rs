@@ -246,7 +246,7 @@ impl Dispatcher {
             .into_iter()
             .partition(|(id, _)| watched.get(id).is_some_and(is_back));
         for (agent_id, incarnation) in recovered {
-            let recordable = self.store.read(|state| state.level >= level::SETTINGS);
+            let recordable = self.store.read(|state| state.supports(level::SETTINGS));
             if recordable && self.incarnation(&agent_id) == Some(incarnation) {
                 let command = Command::RecordDropout { agent_id: agent_id.clone() };
                 match self.propose.propose(command).await {

@@ -150,7 +150,7 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
             let agent = state
                 .agents
                 .get(agent_id)
-                .filter(|agent| agent.level >= level::DOCKER_LIFECYCLE)?;
+                .filter(|agent| agent.supports(level::DOCKER_LIFECYCLE))?;
             Some(facts.settings.of_node(&agent.name))
         });
         if let Some(settings) = settings.filter(|_| settings != self.sent.settings) {

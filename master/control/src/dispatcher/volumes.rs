@@ -29,7 +29,7 @@ impl SentVolumes {
     /// Returns `None` if the agent or the cluster does not support volume assignments.
     pub fn next(&self, state: &State, agent_id: &AgentId) -> Option<VolumeUpdate> {
         let agent = state.agents.get(agent_id)?;
-        agent.storage.as_ref().filter(|_| state.level >= level::VOLUMES)?;
+        agent.storage.as_ref().filter(|_| state.supports(level::VOLUMES))?;
         let mut revision = self.revision.clone();
         let mut changed = state.volumes.take_changes(&mut revision);
         // These also depend on tasks and on the reachability of other nodes.
@@ -48,7 +48,7 @@ impl SentVolumes {
         let receivers: BTreeSet<&AgentId> =
             owned.flat_map(|(_, volume)| volume.holders().skip(1)).collect();
         let receivers = receivers.into_iter().cloned().collect();
-        let accepts_changes = agent.level >= level::VOLUME_RECORDS;
+        let accepts_changes = agent.supports(level::VOLUME_RECORDS);
         Some(VolumeUpdate { put, remove, revision, accepts_changes, receivers })
     }
 
@@ -109,7 +109,7 @@ mod tests {
         };
         State {
             agents: [(agent.id.clone(), agent)].into(),
-            level: level::VOLUMES,
+            level: level::VOLUMES.first_level(),
             ..State::default()
         }
     }
@@ -135,7 +135,10 @@ mod tests {
     fn an_agent_gets_all_assignments_first_and_then_only_changes_if_it_accepts_them() {
         let current = ["all []", "put [a, b], remove {}", "None", "put [c], remove {a, b}"];
         let earlier = ["all []", "all [a, b]", "None", "all [c]"];
-        for (level, expected) in [(level::VOLUME_RECORDS, current), (level::VOLUMES, earlier)] {
+        for (level, expected) in [
+            (level::VOLUME_RECORDS.first_level(), current),
+            (level::VOLUMES.first_level(), earlier),
+        ] {
             let (mut state, sent) = (state(level), &mut SentVolumes::default());
             let mut messages = vec![message(sent, &state)];
             place(&mut state, "a", "n1");

@@ -134,7 +134,7 @@ impl Launcher {
         };
         problem.map_or(Ok(()), Err)?;
         let (mut needed, mut needed_ports) = (resources, ports.clone());
-        let (has_level, mut max_completion_ms) = (state.level >= level::FRAMEWORK_RESULTS, None);
+        let (has_level, mut max_completion_ms) = (state.supports(level::FRAMEWORK_RESULTS), None);
         let (app, executor) = if !executor.has_content() {
             max_completion_ms = task::duration_ms(&info.get("max_completion_time"))?;
             if max_completion_ms.is_some() && !has_level {

@@ -128,7 +128,7 @@ impl Replica {
     }
 
     async fn write(&self, space: &SpaceId, write: &KeyWrite) -> Result<Arc<KeyChange>, KeyError> {
-        if self.store.read(|state| state.level < level::KV) {
+        if self.store.read(|state| !state.supports(level::KV)) {
             return Err(KeyErrorKind::Unavailable.because(
                 "keys cannot be written until all masters are updated and the rollback window \
                  (update-grace) has passed",

@@ -78,7 +78,7 @@ fn updates(context: &Context<'_>) -> Markup {
             ],
         );
     }
-    html! { @if !tags.is_empty() && state.level >= level::DOCKER_LIFECYCLE {
+    html! { @if !tags.is_empty() && state.supports(level::DOCKER_LIFECYCLE) {
         (section(t.image_updates(), check.button(), html! {
             @if table.is_empty() { p.muted { (t.no_image_updates()) } } @else { (table.finish(t)) }
         }))

@@ -118,7 +118,7 @@ impl State {
     pub fn attachments_of(&self, app: &App) -> Vec<Attachment> {
         let applies = |since: Time| app.id.owner().is_job() || app.tasks_since() >= since;
         let joins_namespace =
-            self.level >= crate::level::DOCKER_LIFECYCLE && app.policy().network_owner().is_some();
+            self.supports(crate::level::DOCKER_LIFECYCLE) && app.policy().network_owner().is_some();
         if joins_namespace || !self.overlay.since.is_some_and(applies) {
             return Vec::new();
         }

@@ -1,6 +1,6 @@
 //! Agents as the state stores them. Values that change every second are in offers instead.
 
-use crate::model::{AgentId, PortRange, Resources, State, StorageSupport, TunnelEndpoint};
+use crate::model::{AgentId, PortRange, Resources, StorageSupport, TunnelEndpoint};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,13 +37,6 @@ pub struct Agent {
 
 fn is_zero(level: &u32) -> bool {
     *level == 0
-}
-
-impl State {
-    /// Returns whether all masters and agents have a feature of [`crate::level::DOCKER_LIFECYCLE`] or later.
-    pub fn all_nodes_support(&self, level: u32) -> bool {
-        self.level >= level && self.agents.values().all(|agent| agent.level >= level)
-    }
 }
 
 /// The address at which clients on other hosts reach an agent's tasks. Both fields are empty while

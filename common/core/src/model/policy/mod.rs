@@ -40,7 +40,7 @@ pub struct Label {
     pub description: &'static str,
     pub on_invalid: OnInvalid,
     /// The feature level from which a change needs no new tasks; `None` if it always does.
-    pub in_place_from: Option<u32>,
+    pub in_place_from: Option<level::Feature>,
     check: Check,
 }
 
@@ -101,7 +101,7 @@ impl Label {
             // Only load balancers read the rest of marathon-lb's labels.
             None => name.starts_with(ROUTE_PREFIX).then_some(level::ROUTING_LABELS),
         };
-        from.is_some_and(|from| level >= from)
+        from.is_some_and(|feature| feature.is_in(level))
     }
 }
 

@@ -6,18 +6,18 @@ use super::parse::{
 use super::rollout::{CanarySize, canary_size};
 use super::{AppPolicy, Label, LabelTopic, OnInvalid, replication};
 use crate::level::{
-    DOCKER_LIFECYCLE, ENTRY_POINTS_LABEL, FULL_BACKUP, JOBS, PROJECT_LABEL, ROUTING_LABELS,
-    VOLUMES, WORKING_DIR_LABEL,
+    DOCKER_LIFECYCLE, ENTRY_POINTS_LABEL, FULL_BACKUP, Feature, JOBS, PROJECT_LABEL,
+    ROUTING_LABELS, VOLUMES, WORKING_DIR_LABEL,
 };
 use crate::model::Schedule;
 use crate::model::{DeviceRequest, Replication, device_requests};
 use ::core::net::Ipv4Addr;
 use OnInvalid::{Reject, RejectNew, Warn};
 
-const NEW_TASKS: Option<u32> = None;
+const NEW_TASKS: Option<Feature> = None;
 
-const fn in_place(from_level: u32) -> Option<u32> {
-    Some(from_level)
+const fn in_place(feature: Feature) -> Option<Feature> {
+    Some(feature)
 }
 
 /// An entry has this form, and defines the constant, the accessor and an element of [`LABELS`]:

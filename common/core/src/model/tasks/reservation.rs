@@ -152,7 +152,7 @@ impl State {
     pub fn fits(&self, reservation: &Reservation, app: &App) -> bool {
         let mut reserved =
             reservation.volumes.iter().map(|v| (v.container_path.as_str(), v.size_bytes));
-        if self.level >= level::VOLUMES {
+        if self.supports(level::VOLUMES) {
             reserved.any(|(path, _)| app.local_volumes().any(|(other, _)| other == path))
         } else {
             reserved.eq(app.local_volumes())
@@ -167,7 +167,7 @@ impl State {
         node: &AgentId,
     ) -> Vec<VolumeId> {
         let mut added = Vec::new();
-        for volume in reservation.volumes.iter().filter(|_| self.level >= level::VOLUMES) {
+        for volume in reservation.volumes.iter().filter(|_| self.supports(level::VOLUMES)) {
             if self.volumes.contains_key(&volume.id) {
                 continue;
             }
@@ -203,7 +203,7 @@ impl State {
     /// Returns the reservations on each agent apart from tasks: all copies of volumes, and released
     /// volumes that the agent has not deleted yet.
     pub fn reserved(&self) -> BTreeMap<&AgentId, Resources> {
-        let unrecorded = (self.level < level::VOLUMES).then(|| self.legacy_reservations());
+        let unrecorded = (!self.supports(level::VOLUMES)).then(|| self.legacy_reservations());
         let unrecorded = unrecorded.into_iter().flatten();
         let copies = self.volumes.values().flat_map(|volume| {
             let resources = disk([volume.reserved_bytes()].into_iter());

@@ -57,7 +57,7 @@ impl State {
         let is_singleton = app.is_fenced();
         let expunge_at = if is_singleton { certainly_expired_at(since) } else { since };
         // A fenced run blocks the job's next run, even after it was killed.
-        let fenced = self.level >= level::FENCED_RUNS
+        let fenced = self.supports(level::FENCED_RUNS)
             && !instance.owner.is_app()
             && app.policy().has(LABEL_ON_PARTITION);
         if instance.goal != Goal::Running && !fenced {

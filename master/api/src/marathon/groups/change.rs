@@ -164,7 +164,7 @@ fn compute_changes(
     check_exclusive(update).map_err(not_valid)?;
     let store = &call.api().store;
     let compact = |changes: GroupChanges| {
-        if store.read(|state| state.level) < level::LARGE_INPUT {
+        if !store.read(|state| state.supports(level::LARGE_INPUT)) {
             return changes;
         }
         let apps = changes.apps.into_iter();

@@ -167,9 +167,8 @@ impl<'a> Target<'a> {
 
     async fn open_files(&self, request: VolumeRequest) -> Result<AgentStream, ApiError> {
         let owner = self.owner()?;
-        if !self.call.api().store.read(|state| {
-            state.agents.get(owner).is_some_and(|agent| agent.level >= level::DOCKER_LIFECYCLE)
-        }) {
+        if !self.call.api().store.read(|state| state.agent_supports(owner, level::DOCKER_LIFECYCLE))
+        {
             return Err(ApiError::Volume(
                 "update bramble on the masters and on the volume's node first".into(),
             ));

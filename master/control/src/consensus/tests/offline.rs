@@ -248,7 +248,9 @@ async fn a_restore_keeps_keys_and_does_not_reuse_their_indexes() {
     let operation = KeyOperation::Put(<_>::default());
     let write = KeyWrite { key: "/a".into(), operation, condition: <_>::default() };
     let write = Command::Kv(KvCommand::Write { space: SpaceId::Host, write });
-    for command in [bootstrap_command(), Command::RaiseLevel { level: level::KV }, write] {
+    for command in
+        [bootstrap_command(), Command::RaiseLevel { level: level::KV.first_level() }, write]
+    {
         propose(&old, command).await.expect("commits");
     }
     let backup = StateSnapshot::decode(&old.export_snapshot().expect("exports")).expect("decodes");

@@ -190,5 +190,8 @@ fn an_executor_gets_its_own_endpoint_only_once_no_node_can_be_downgraded() {
     let task = task(json!({"command": null, "executor": executor}));
     let has_endpoint =
         |level| launch_at(level, &task).unwrap().app.env.contains_key(OWN_ENDPOINT_VARIABLE);
-    assert!(has_endpoint(level::FRAMEWORK_RESULTS) && !has_endpoint(level::FRAMEWORK_RESULTS - 1));
+    assert!(
+        has_endpoint(level::FRAMEWORK_RESULTS.first_level())
+            && !has_endpoint(level::FRAMEWORK_RESULTS.first_level() - 1)
+    );
 }
