@@ -3,7 +3,7 @@
 //! `load` combines the files of a Compose project, and `support` reports the keys that have no
 //! effect. Every container then becomes an `AppDraft`. The `run` and `compose` modules populate it
 //! by applying `docker run` options; Compose keys are mapped to the same options. `networks` then
-//! lets the apps reach each other by their Docker names, or `legacy` does if they cannot use
+//! lets the apps reach each other by their Docker names, or `compat` does if they cannot use
 //! networks. `plan` chooses between the two. This crate performs no I/O of its own.
 
 mod amounts;
@@ -197,7 +197,7 @@ pub fn looks_like_run(text: &str) -> bool {
 enum Addressing<'a> {
     /// Through networks, on this cluster.
     Networks(&'a Cluster),
-    /// Through service ports; see `legacy`.
+    /// Through service ports; see `compat`.
     ServicePorts,
 }
 

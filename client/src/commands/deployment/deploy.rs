@@ -9,6 +9,7 @@ use crate::api::{ApiResponse, Client, ClientError};
 use crate::commands::args::GlobalArgs;
 use crate::commands::batch::job_files;
 use crate::commands::data::project_files::{SEEDS, remove_unused_files};
+use crate::commands::listings::Kind as Noun;
 use crate::commands::wait::{self, Until, WaitArgs};
 use crate::commands::workloads::groups::{self, Action};
 use crate::commands::workloads::pods;
@@ -33,8 +34,24 @@ pub struct DeployArgs {
     wait: WaitArgs,
 }
 
-pub async fn run(client: &Client, global: &GlobalArgs, mut args: DeployArgs) -> Result<u8> {
+/// With a noun, only a definition of that kind is accepted.
+pub async fn run(
+    client: &Client,
+    global: &GlobalArgs,
+    mut args: DeployArgs,
+    noun: Option<Noun>,
+) -> Result<u8> {
     let definition = definition::read(client, args.file.as_deref(), &mut args.project).await?;
+    let defined = match &definition {
+        Definition::One { kind: Kind::Pod, .. } => Noun::Pod,
+        Definition::Jobs(_) => Noun::Job,
+        _ => Noun::App,
+    };
+    anyhow::ensure!(
+        noun.is_none_or(|noun| noun == defined),
+        "the file defines {}s. Use `bramble deploy` for it",
+        defined.noun()
+    );
     if args.project.options.dry_run {
         return dry_run::run(client, global, definition).await;
     }

@@ -1,6 +1,6 @@
 //! Parses `.env`, `env_file` and `label_file`.
 
-use super::variables::Variables;
+use super::variables::{VariableError, Variables};
 use crate::error::TranslateError;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -79,8 +79,8 @@ impl EnvFile {
         let mut variables = Variables::new(&lookup);
         // Other messages would quote the value, which may be a password.
         let value = variables.expand(text, 0).map_err(|problem| {
-            if problem.starts_with("variable ") {
-                problem
+            if matches!(problem, VariableError::Unset { .. } | VariableError::TooLong) {
+                problem.to_string()
             } else {
                 "invalid ${...}: put a value with a literal $ in single quotes".into()
             }

@@ -16,6 +16,22 @@ pub(crate) struct Variables<'a> {
     substituted_bytes: usize,
 }
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum VariableError {
+    #[error("variable {name} is not set: {reason}")]
+    Unset { name: String, reason: String },
+    #[error("variable values are too long")]
+    TooLong,
+    #[error("these variables are nested too deeply")]
+    TooDeep,
+    #[error("${0} has no closing }}")]
+    Unclosed(String),
+    #[error("${{{0}}} has no name: use $$ for a literal dollar sign")]
+    NoName(String),
+    #[error("invalid substitution ${{{0}}}: use $$ for a literal dollar sign")]
+    Invalid(String),
+}
+
 impl<'a> Variables<'a> {
     pub(crate) fn new(value: &'a dyn Fn(&str) -> Option<String>) -> Variables<'a> {
         Variables { value, unset: BTreeSet::new(), substituted_bytes: 0 }
@@ -29,7 +45,7 @@ impl<'a> Variables<'a> {
             Value::Text(text) if text.contains('$') => {
                 *text = self
                     .expand(text, 0)
-                    .map_err(|problem| TranslateError::Line { line, problem })?;
+                    .map_err(|error| TranslateError::Line { line, problem: error.to_string() })?;
             }
             Value::Text(_) => {}
             Value::List(items) => items.iter_mut().try_for_each(|item| self.interpolate(item))?,
@@ -42,9 +58,9 @@ impl<'a> Variables<'a> {
         Ok(())
     }
 
-    pub(crate) fn expand(&mut self, text: &str, depth: usize) -> Result<String, String> {
+    pub(crate) fn expand(&mut self, text: &str, depth: usize) -> Result<String, VariableError> {
         if depth > DEPTH_MAX {
-            return Err("these variables are nested too deeply".into());
+            return Err(VariableError::TooDeep);
         }
         let mut output = String::new();
         let mut rest = text;
@@ -57,7 +73,7 @@ impl<'a> Variables<'a> {
                 }
                 Some('{') => {
                     let end = closing_brace(after)
-                        .ok_or_else(|| format!("${after} has no closing }}"))?;
+                        .ok_or_else(|| VariableError::Unclosed(after.into()))?;
                     output.push_str(&self.expand_braced(&after[1..end], depth)?);
                     &after[end + 1..]
                 }
@@ -73,7 +89,7 @@ impl<'a> Variables<'a> {
                 },
             };
             if output.len() > BYTES_MAX || self.substituted_bytes > BYTES_MAX {
-                return Err("variable values are too long".into());
+                return Err(VariableError::TooLong);
             }
         }
         output.push_str(rest);
@@ -95,10 +111,10 @@ impl<'a> Variables<'a> {
 
     /// Evaluates `NAME`, `NAME:-default`, `NAME:?message` or `NAME:+other`. Without the colon, an
     /// empty value counts as set.
-    fn expand_braced(&mut self, inner: &str, depth: usize) -> Result<String, String> {
+    fn expand_braced(&mut self, inner: &str, depth: usize) -> Result<String, VariableError> {
         let (name, rest) = inner.split_at(name_length(inner));
         if name.is_empty() {
-            return Err(format!("${{{inner}}} has no name: use $$ for a literal dollar sign"));
+            return Err(VariableError::NoName(inner.into()));
         }
         if rest.is_empty() {
             return Ok(self.expand_name(name));
@@ -114,13 +130,11 @@ impl<'a> Variables<'a> {
             (Some('-'), None) => self.expand(operand, depth + 1),
             (Some('?'), None) => {
                 let reason = if operand.is_empty() { "required by the file" } else { operand };
-                Err(format!("variable {name} is not set: {reason}"))
+                Err(VariableError::Unset { name: name.into(), reason: reason.into() })
             }
             (Some('+'), Some(_)) => self.expand(operand, depth + 1),
             (Some('+'), None) => Ok(String::new()),
-            _ => {
-                Err(format!("invalid substitution ${{{inner}}}: use $$ for a literal dollar sign"))
-            }
+            _ => Err(VariableError::Invalid(inner.into())),
         }
     }
 }
@@ -156,7 +170,7 @@ mod tests {
             "EMPTY" => Some(String::new()),
             _ => None,
         };
-        Variables::new(&value).expand(text, 0)
+        Variables::new(&value).expand(text, 0).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -185,8 +185,11 @@ fn secrets_and_files_come_from_the_cluster() {
         paths,
         ["/conf", script, "/run/secrets/k", "/run/secrets/pw", "/var/lib/postgresql"]
     );
-    noted(&translation, &["secret put shop/pw ./pw.txt", "secret put shop/init.sql ./init.sql"]);
-    noted(&translation, &["secret put shop/conf` with the content of conf"]);
+    noted(
+        &translation,
+        &["secret create shop/pw ./pw.txt", "secret create shop/init.sql ./init.sql"],
+    );
+    noted(&translation, &["secret create shop/conf` with the content of conf"]);
     noted(&translation, &["POSTGRES_PASSWORD_FILE of db", "POSTGRES_PASSWORD"]);
 }
 

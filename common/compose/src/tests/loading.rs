@@ -45,7 +45,7 @@ fn paths_start_at_the_file_that_contains_them() {
         translation.builds.iter().map(|build| build.arguments.join(" ")).collect();
     assert_eq!(arguments, ["--tag=compose-db --build-arg=TAG=16 db", "--tag=compose-web ./src"]);
     assert_eq!(translation.apps[1]["env"], json!({ "FROM": "lib" }));
-    noted(&translation, &["secret put compose/db/init.sql ./db/init.sql"]);
+    noted(&translation, &["secret create compose/db/init.sql ./db/init.sql"]);
 }
 
 #[test]
