@@ -27,7 +27,7 @@ pub fn up(
     let api_line = if config.open_api {
         "API    unauthenticated (--open-api): anyone who can reach it can run code as root"
     } else {
-        "API    open to this host; remote access requires a user (bramble user add)"
+        "API    open to this host; remote access requires a user (bramble user create)"
     };
     // The token is only printed to a terminal, because more people can read logs than may add
     // nodes. A master that has just joined receives the token a moment later.
@@ -95,7 +95,7 @@ pub fn shutdown_message(config: &NodeConfig, tasks: usize) -> String {
     };
     format!(
         "bramble has stopped; {running}. Run {} to manage {pronoun} again or {} to stop {pronoun}\n",
-        command(config, "up"),
+        command(config, super::joining::restart_command(config)),
         command(config, "down"),
     )
 }

@@ -22,7 +22,7 @@ pub async fn run(config: NodeConfig) -> Result<u8> {
     let was_running = try_claim(&config.data_dir)?.is_err();
     let (lock, stopped) = stop(&config).await?;
     drop(lock);
-    let up = super::banner::command(&config, "up");
+    let up = super::banner::command(&config, super::joining::restart_command(&config));
     print(&match stopped {
         _ if was_running => {
             format!("down: stopped the node and its apps; run {up} to restart them\n")

@@ -145,6 +145,13 @@ fn command_for(role: NodeRole) -> &'static str {
     }
 }
 
+/// Returns the subcommand that starts this node again in the role that it joined with.
+pub fn restart_command(config: &NodeConfig) -> &'static str {
+    let identity = Identity::load(&bootstrap::identity_dir(&config.data_dir)).ok().flatten();
+    let peer = identity.and_then(|identity| peer_of(&identity.certificate).ok());
+    command_for(peer.map_or(NodeRole::Full, |peer| peer.role))
+}
+
 /// Sends join requests to all known masters until the cluster admits or rejects this node.
 pub async fn request_admission(
     config: &NodeConfig,
