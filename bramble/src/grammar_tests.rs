@@ -5,6 +5,7 @@ use bramble_client::grammar::spellings::{nouns, to_current};
 use bramble_client::help;
 use clap::Command;
 use clap::error::{ContextKind, ErrorKind};
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -35,7 +36,6 @@ fn walk(command: &Command, check: &impl Fn(&Command)) {
 #[test]
 fn the_commands_follow_the_grammar() {
     let root = root();
-    root.clone().debug_assert();
     for (noun, _) in nouns() {
         let command = root.find_subcommand(&noun).expect(&noun);
         for verb in ["ls", "inspect", "create", "rm"] {
@@ -54,6 +54,8 @@ fn the_commands_follow_the_grammar() {
             !["list", "remove", "delete", "add"].contains(&name),
             "use ls, rm or create for {name}"
         );
+        let shorts = Vec::from_iter(command.get_arguments().filter_map(|arg| arg.get_short()));
+        assert_eq!(BTreeSet::from_iter(&shorts).len(), shorts.len(), "{name} repeats a short flag");
         assert!(command.get_about().is_some(), "{name} has no help");
         for value in
             command.get_arguments().flat_map(|arg| arg.get_value_names().unwrap_or_default())
@@ -153,13 +155,35 @@ fn mentions(text: &str) -> Vec<String> {
     all.map(|line| line.replace("///", "").replace("//!", "").replace(" // ", " ")).collect()
 }
 
+/// Returns the commands in the strings of Rust code that have no backticks, as the remedies of alerts do.
+fn unquoted_mentions<'a>(root: &Command, code: &'a str) -> Vec<&'a str> {
+    let code = code.split("\n#[cfg(test)]\nmod tests {").next().unwrap();
+    let lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));
+    let starts =
+        ["\"bramble ", "or bramble ", ": bramble ", "(bramble ", "see bramble ", "run bramble "];
+    let rests = lines.flat_map(|line| starts.iter().flat_map(|start| line.split(start).skip(1)));
+    let texts = rests.filter_map(|rest| rest.split(['"', ',', ':', '\\', '`']).next());
+    // The word also begins sentences about the product.
+    let is_command = |text: &&str| {
+        root.find_subcommand(&current(root, &Vec::from_iter(text.split(' ')), true)[1]).is_some()
+    };
+    // This is the subject of the CA's certificate.
+    texts.filter(is_command).filter(|text| *text != "cluster authority").collect()
+}
+
 fn is_placeholder(text: &str) -> bool {
     text.contains(['{', '$', '…']) || text.contains("..") || text.contains(char::is_uppercase)
 }
 
 /// A mention may omit required arguments and use placeholders, but all that it names must exist.
 fn check_mention(root: &mut Command, line: &str, allows_old_spelling: bool) -> Result<(), String> {
-    let command = line.split(['|', ';', '&', '<', '>', ')']).next().unwrap();
+    let command =
+        line.split(['|', ';', '&', '<', '>', ')']).next().unwrap().replace(['[', ']'], "");
+    let command = command.trim_end_matches('\\');
+    // `main` starts these processes before it parses anything.
+    if ["exec-in ", "gateway "].iter().any(|name| command.starts_with(name)) {
+        return Ok(());
+    }
     let words = shlex::split(command)
         .unwrap_or_else(|| command.split_whitespace().map(String::from).collect());
     let arguments = current(root, &Vec::from_iter(words.iter().map(String::as_str)), true);
@@ -202,7 +226,12 @@ fn every_mentioned_command_parses() {
     for file in files {
         // These describe earlier releases.
         let allows_old_spelling = file.ends_with("upgrade.md") || file.ends_with("spellings.rs");
-        for line in mentions(&std::fs::read_to_string(&file).unwrap_or_default()) {
+        let text = std::fs::read_to_string(&file).unwrap_or_default();
+        let mut lines = mentions(&text);
+        if file.extension().is_some_and(|extension| extension == "rs") {
+            lines.extend(unquoted_mentions(&root, &text).into_iter().map(String::from));
+        }
+        for line in lines {
             count += 1;
             let problem = check_mention(&mut root, &line, allows_old_spelling).err();
             problems

@@ -4,7 +4,7 @@ use crate::root;
 use bramble_client::commands::ClientCommand;
 use bramble_client::grammar::spellings::SPELLINGS;
 use bramble_client::help::{GROUPS, NODE_COMMANDS, groups, summary};
-use clap::{Arg, Command, CommandFactory, Subcommand};
+use clap::{Arg, Command, Subcommand};
 
 fn visible(command: &Command) -> impl Iterator<Item = &Command> {
     command

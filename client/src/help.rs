@@ -2,7 +2,7 @@
 
 use clap::Command;
 
-const FOOTER: &str = "Objects have the verbs ls, inspect, create and rm. See `bramble COMMAND --help`.\n\
+const FOOTER: &str = "Most objects have ls, inspect, create and rm. See `bramble COMMAND --help`.\n\
     `bramble commands` lists all commands, the global options and the exit codes.";
 
 /// The text below the options in `bramble commands`.

@@ -1,4 +1,4 @@
-"""CI's boot test: the short journey on the x86 image of a debug build (`tests/acceptance/vm/suite.sh prepare`)."""
+"""CI's boot test: the short journey on the x86 image of a debug build (`vm/suite.sh prepare`)."""
 
 import workload
 from lan import Lan

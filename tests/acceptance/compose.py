@@ -20,7 +20,8 @@ def run(work: pathlib.Path) -> None:
     host.ssh(package.INSTALL)
     until("the agent", lambda: '"connected": true' in host.try_ssh("bramble --json agents").stdout)
     host.ssh("bramble settings allow-privileged=true")
-    subprocess.run([sys.executable, "-u", TOP / "tests/acceptance/oracle/guest.py", *host.ssh_command("")[:-1]],
+    subprocess.run([sys.executable, "-u", TOP / "tests/acceptance/oracle/guest.py",
+                    *host.ssh_command("")[:-1]],
                    env={**os.environ, "PYTHONPATH": str(TOP / "tests/bench")}, check=True)
     step("limits, swap and exec on cgroup v2 differ only as documented")
     host.cut_power()

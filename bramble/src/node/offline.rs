@@ -219,7 +219,7 @@ async fn lock_leaderless_master(
 /// and has no record of the rotation.
 fn agents_notice(agents: &[String]) -> String {
     format!(
-        "agents that can reconnect automatically: {}\nif a master was removed (rm-node) \
+        "agents that can reconnect automatically: {}\nif a master was removed (node rm) \
          after the backup was taken, the CA was rotated: run `bramble reset-identity --yes` \
          on each agent and rejoin it with the token from `bramble token`\n",
         agents.join(", ")

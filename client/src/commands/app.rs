@@ -94,7 +94,9 @@ pub async fn app(client: &Client, global: &GlobalArgs, command: AppCommand) -> R
     match command {
         AppCommand::Ls => workloads::apps::list(client, global).await,
         AppCommand::Inspect(args) => listings::inspect(client, Kind::App, &args).await,
-        AppCommand::Create(args) => Box::pin(deployment::deploy::run(client, global, *args)).await,
+        AppCommand::Create(args) => {
+            Box::pin(deployment::deploy::run(client, global, *args, Some(Kind::App))).await
+        }
         AppCommand::Shortcut(command) => Box::pin(shortcut(client, global, command)).await,
         AppCommand::Outdated(args) => deployment::updates::outdated(client, global, args).await,
         AppCommand::Update(args) => deployment::updates::update(client, global, args).await,
@@ -162,7 +164,9 @@ pub async fn pod(client: &Client, global: &GlobalArgs, command: PodCommand) -> R
     match command {
         PodCommand::Ls => workloads::pods::list(client, global).await,
         PodCommand::Inspect(args) => listings::inspect(client, Kind::Pod, &args).await,
-        PodCommand::Create(args) => Box::pin(deployment::deploy::run(client, global, *args)).await,
+        PodCommand::Create(args) => {
+            Box::pin(deployment::deploy::run(client, global, *args, Some(Kind::Pod))).await
+        }
         PodCommand::Rm(args) => {
             let remove = async |name: &str| {
                 // `remove` would also accept an app.
@@ -178,7 +182,9 @@ pub async fn job(client: &Client, global: &GlobalArgs, command: JobCommand) -> R
     match command {
         JobCommand::Ls(args) => batch::jobs::list(client, global, args).await,
         JobCommand::Inspect(args) => listings::inspect(client, Kind::Job, &args).await,
-        JobCommand::Create(args) => Box::pin(deployment::deploy::run(client, global, *args)).await,
+        JobCommand::Create(args) => {
+            Box::pin(deployment::deploy::run(client, global, *args, Some(Kind::Job))).await
+        }
         JobCommand::Action(action) => batch::jobs::run(client, global, action).await,
     }
 }

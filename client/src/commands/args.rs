@@ -2,7 +2,7 @@
 
 use crate::api::{ApiResponse, Client, Target};
 use crate::output::{note, print_json};
-use anyhow::Result;
+use anyhow::{Context, Result};
 use bramble_core::model::BYTES_PER_MIB;
 use bramble_core::units::{parse_seconds, parse_size};
 use clap::Args;
@@ -73,7 +73,10 @@ pub(super) async fn for_each(
 ) -> Result<u8> {
     let mut outcome = Ok(0);
     for name in names {
-        let result = Box::pin(action(name)).await;
+        let mut result = Box::pin(action(name)).await;
+        if names.len() > 1 {
+            result = result.context(name.clone());
+        }
         if !matches!(result, Ok(0))
             && let Err(earlier) = std::mem::replace(&mut outcome, result)
         {

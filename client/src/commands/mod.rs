@@ -64,7 +64,7 @@ pub enum ClientCommand {
     /// Create backups, and schedule off-site backups with restic
     #[command(subcommand, after_help = "`bramble restore` restores a backup.")]
     Backup(backups::BackupCommand),
-    /// Show the versions of this program and of the node
+    /// Show the versions of the client and the node
     Version,
     /// Create or update apps from a Marathon or Compose file
     ///
@@ -95,6 +95,7 @@ pub enum ClientCommand {
     )]
     Job(app::JobCommand),
     /// List tasks
+    #[command(mut_arg("filter", |arg| arg.short('f')))]
     Ps(workloads::ps::PsArgs),
     /// Print the logs of a task, app or project
     #[command(
@@ -111,7 +112,7 @@ pub enum ClientCommand {
         after_help = "Examples:\n  bramble cp web:/etc/nginx/nginx.conf .\n  bramble cp dump.sql shop/db:/tmp"
     )]
     Cp(workloads::cp::CpArgs),
-    /// Print the JSON of an app, pod, job, node or network
+    /// Print the JSON of an app, pod, task, job, node or network
     Inspect(workloads::inspect::InspectArgs),
     /// Show an overview of masters, nodes, apps and alerts
     #[command(visible_alias = "info")]
@@ -172,7 +173,7 @@ pub enum ClientCommand {
     /// Show or change cluster-wide settings
     #[command(long_about = cluster::settings::long_help())]
     #[command(
-        after_help = "Examples:\n  bramble settings\n  bramble settings dropout-tolerance=30s\n  bramble settings cluster-address=192.168.1.250"
+        after_help = "Examples:\n  bramble settings\n  bramble settings dropout-tolerance=30s\n  bramble settings cluster-address=192.168.1.250\n  bramble settings webhook=https://chat.example.com/hooks/KEY"
     )]
     Settings(cluster::settings::SettingsArgs),
     /// Print or rotate the join token
@@ -232,7 +233,7 @@ async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) 
         }
         ClientCommand::Backup(command) => Box::pin(backups::run(client, global, command)).await,
         ClientCommand::Deploy(args) => {
-            Box::pin(deployment::deploy::run(client, global, args)).await
+            Box::pin(deployment::deploy::run(client, global, args, None)).await
         }
         ClientCommand::Compose(args) => {
             Box::pin(deployment::compose::run(client, global, *args)).await

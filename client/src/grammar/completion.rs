@@ -1,12 +1,16 @@
 //! Shell completion. The shell's script runs this program, which asks the cluster for names.
 
+use super::spellings::{SPELLINGS, nouns};
 use crate::commands::{GlobalArgs, Kind};
 use crate::output;
 use crate::program::block_on;
 use anyhow::{Context, Result};
+use bramble_protocol::settings;
 use clap::{Args, Command, ValueEnum};
 use clap_complete::env::Shells;
-use clap_complete::{ArgValueCompleter, CompleteEnv, CompletionCandidate, Shell};
+use clap_complete::{
+    ArgValueCandidates, ArgValueCompleter, CompleteEnv, CompletionCandidate, Shell,
+};
 use std::ffi::OsStr;
 use std::time::Duration;
 
@@ -52,9 +56,33 @@ pub(super) fn serve(root: fn() -> Command) {
         } else {
             Kind::from_str(name, false).ok()
         };
+        if name == "settings" {
+            return command.mut_arg("changes", |arg| arg.add(ArgValueCandidates::new(assignments)));
+        }
         completing(command, kind)
     };
-    CompleteEnv::with_factory(|| root().mut_subcommands(with_names)).var(VARIABLE).complete();
+    CompleteEnv::with_factory(|| with_other_spellings(root().mut_subcommands(with_names)))
+        .var(VARIABLE)
+        .complete();
+}
+
+fn assignments() -> Vec<CompletionCandidate> {
+    settings::of_cluster()
+        .map(|setting| CompletionCandidate::new(format!("{}=", setting.name)))
+        .collect()
+}
+
+/// Adds hidden copies of commands under their other spellings.
+fn with_other_spellings(root: Command) -> Command {
+    let words = SPELLINGS.iter().filter(|(other, _)| !other.contains(' '));
+    let words = words.map(|(other, current)| (other.to_string(), current.to_string()));
+    let plurals = nouns().map(|(noun, _)| (format!("{noun}s"), noun));
+    let copies = Vec::from_iter(words.chain(plurals).filter_map(|(other, current)| {
+        let command =
+            current.split(' ').try_fold(&root, |parent, word| parent.find_subcommand(word))?;
+        Some(command.clone().name(other).alias(None).hide(true))
+    }));
+    root.subcommands(copies)
 }
 
 /// Completes the first argument with names of this kind, and all arguments that are nodes.

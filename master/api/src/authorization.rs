@@ -562,8 +562,8 @@ mod tests {
                 table += &format!("{} {} {}\n", endpoint.method, resource.path, actual.join(" "));
             }
         }
-        let lines = TABLE.lines().filter(|line| !line.starts_with('#'));
-        let expected: String = lines.map(|line| format!("{line}\n")).collect();
-        assert_eq!(table, expected, "the table should be:\n{table}");
+        let comments = TABLE.lines().filter(|line| line.starts_with('#'));
+        let head: String = comments.map(|line| format!("{line}\n")).collect();
+        bramble_golden::check_generated("master/api/src/authorization.txt", &(head + &table));
     }
 }

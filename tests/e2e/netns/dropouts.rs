@@ -33,7 +33,7 @@ fn the_cluster_setting_decides_how_long_a_node_may_be_silent() {
     spread(&cluster, MARK);
     let node = cluster.lab.node(0);
     let output = node.bramble(&["settings", "dropout-tolerance=soon"]);
-    assert!(String::from_utf8_lossy(&output.stderr).contains("60s or 5m"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("1s to 7d"), "{output:?}");
     assert!(node.succeeds(&["settings", "dropout-tolerance=5m"]).contains("300s"));
     survives_a_dropout(&cluster, 2, MARK);
     node.succeeds(&["settings", "dropout-tolerance=1s"]);

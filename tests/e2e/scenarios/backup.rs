@@ -101,7 +101,7 @@ fn a_cluster_is_restored_from_a_backup() {
     assert_fails_with(&restore(&node, &file, &wrong_passphrase_file, true), "wrong passphrase");
     let stdout = stdout_of(&restore(&node, &file, &passphrase_file, true));
     assert!(stdout.contains("agents that can reconnect automatically: second"), "{stdout}");
-    assert!(stdout.contains("if a master was removed (rm-node) after"), "{stdout}");
+    assert!(stdout.contains("if a master was removed (node rm) after"), "{stdout}");
     assert!(stdout.contains("`bramble reset-identity --yes`"), "{stdout}");
     assert!(stdout.contains(&format!("removed masters: {}", node.name)), "{stdout}");
     assert_fails_with(

@@ -81,7 +81,7 @@ fn draining_migrates_tasks_without_losing_capacity() {
         (offer["reason"][0] == "AgentMaintenance").then_some(())
     });
     let why = run_ok(&node, &["why", "bound"]);
-    assert!(why.contains(&format!("node is draining (bramble undrain {from})")), "{why}");
+    assert!(why.contains(&format!("node is draining (bramble node undrain {from})")), "{why}");
 
     let undrain_output = run_ok(&node, &["undrain", &from]);
     assert_eq!(undrain_output, format!("{from} is schedulable\n"));

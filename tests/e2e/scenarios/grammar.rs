@@ -67,7 +67,7 @@ fn populated() -> Node {
 #[e2e(slots = 2, seconds = 30)]
 fn every_listed_identifier_is_accepted() {
     let node = populated();
-    let of_tasks = ["logs @", "exec @ true", "cp @:/etc/hosts - > /dev/null"];
+    let of_tasks = ["inspect @", "logs @", "exec @ true", "cp @:/etc/hosts - > /dev/null"];
     let of_nodes = [
         "node inspect @",
         "inspect @",
@@ -132,13 +132,18 @@ fn every_listed_identifier_is_accepted() {
         ("node ls", "ID", &of_nodes),
         ("node resources", "ID", &of_nodes[..1]),
         ("node masters", "ID", &of_nodes[..1]),
-        ("image ls", "IMAGE", &["image inspect @", "image pull @", "run @ true", "image rm -f @"]),
+        ("image ls", "DIGEST", &["image inspect @"]),
+        (
+            "image ls",
+            "IMAGE",
+            &["image inspect @", "image pull @", "run @ sh -c :", "image rm -f @"],
+        ),
         (
             "volume ls",
             "VOLUME",
             &["volume inspect @", "volume snapshots @", "volume update @ --size 1G", "volume rm @"],
         ),
-        ("network ls", "NAME", &["network inspect @", "inspect @", "network rm @"]),
+        ("network ls", "NETWORK", &["network inspect @", "inspect @", "network rm @"]),
         ("secret ls", "NAME", &["secret inspect @", "secret rm -f @"]),
         ("role ls", "ROLE", &["role inspect @", "role set @ --weight 2", "role rm @"]),
         (
@@ -152,7 +157,7 @@ fn every_listed_identifier_is_accepted() {
     }
     node.deployed();
     node.api("POST", "/v2/apps", Some(r#"{"id": "big", "cmd": "true", "cpus": 9999}"#)).expect(201);
-    check(run(&node, "deployment ls"), "ID", &["deployment inspect @", "deployment rm @"]);
+    check(run(&node, "deployment ls"), "DEPLOYMENT", &["deployment inspect @", "deployment rm @"]);
 }
 
 #[e2e(slots = 2)]
@@ -169,10 +174,15 @@ fn dockers_habits_work() {
     assert!(
         node.fails(&["why", "paperless-ngx/websrever"]).contains(&format!("Did you mean {APP}?"))
     );
+    let app_file = node.root().join("app.json").display().to_string();
+    assert!(node.fails(&["job", "create", &app_file]).contains("defines apps"));
     assert!(node.fails(&["drian"]).contains("'drain'"));
-    for (typed, expected) in
-        [("deplo", "deployment deploy"), ("logs pap", APP), ("node drain ''", &node.name)]
-    {
+    for (typed, expected) in [
+        ("deplo", "deployment deploy"),
+        ("rollback pap", APP),
+        ("settings webh", "webhook="),
+        ("node drain ''", &node.name),
+    ] {
         let script = format!(
             "source <(bramble completion bash); COMP_WORDS=(bramble {typed}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1)); \
              _clap_complete_bramble bramble \"${{COMP_WORDS[-1]}}\"; echo ${{COMPREPLY[@]}}"
@@ -196,6 +206,9 @@ fn dockers_habits_work() {
     run(&node, "volume prune -f");
     assert!(node.fails(&["volume", "prune", "--all"]).contains("--yes"));
     assert!(run(&node, "volume prune -ay").contains("removed data"));
+    std::fs::write(node.root().join("compose.yaml"), "services: {web: {image: 'tool:1'}}").unwrap();
+    run(&node, "deploy -p shop");
+    assert_eq!(column(&run(&node, "compose ls"), "NAME"), ["shop"]);
     run(&node, "backup ls --unencrypted; test -s ls");
 }
 
@@ -224,7 +237,7 @@ fn the_previous_cli_works_and_prints_the_same() {
         "ps --json",
         "inspect pair",
         "logs paperless-ngx/webserver",
-        "versions paperless-ngx/webserver",
+        "history paperless-ngx/webserver",
     ];
     for line in listings {
         // Ages may tick between the two commands.
@@ -246,7 +259,7 @@ fn the_previous_cli_works_and_prints_the_same() {
     let name = &node.name;
     let script = format!(
         "status; nodes; ps -a; why {APP}; exec {APP} true; scale {APP}=2 --wait; rollback {APP} --wait; restart {APP} --wait; \
-         stop {APP} --wait; start {APP} --wait; deploy app.json --wait; run tool:1 true; job run nightly; kv put /a b; kv get /a; \
+         stop {APP} --wait; start {APP} --wait; deploy app.json --wait; run tool:1 sh -c :; job run nightly; kv put /a b; kv get /a; \
          secret put other app.json; agents set {name} a=b; drain {name}; undrain {name}; settings dropout-tolerance=30s; \
          backup state --unencrypted; volume rm data; rm {APP} --wait"
     );

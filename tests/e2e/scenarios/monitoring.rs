@@ -44,7 +44,9 @@ fn a_webhook_is_set_for_the_cluster_without_a_restart() {
     assert!(shown.contains("(hidden)") && !(shown + &node.log()).contains("/KEY"));
     assert!(node.succeeds(&["secret", "ls"]).contains("bramble-settings/webhook"));
 
-    // The node's own value wins.
+    assert!(node.fails(&["secret", "rm", "bramble-settings/webhook"]).contains("webhook=default"));
+
+    // The node's own value takes precedence.
     node.succeeds(&["settings", "webhook=http://127.0.0.1:1/"]);
     node.stop(nix::sys::signal::Signal::SIGTERM);
     node.set_env("BRAMBLE_WEBHOOK", "http://127.0.0.1:9099/");
@@ -115,8 +117,11 @@ fn commands_show_events_and_resource_usage() {
     events.stdout(std::fs::File::create(&log).expect("a file"));
     let mut events = events.spawn().expect("it starts");
     eventually("the stream", || {
-        let metrics = node.api("GET", "/v2/info", None).expect(200);
-        (metrics.status == 200 && events.try_wait().expect("a child").is_none()).then_some(())
+        node.api("POST", "/v2/apps", Some(r#"{"id": "/busy", "cmd": "true", "instances": 0}"#))
+            .expect(201);
+        node.api("DELETE", "/v2/apps/busy", None).expect(200);
+        node.deployed();
+        (std::fs::metadata(&log).ok()?.len() > 0).then_some(())
     });
     let app = r#"{"id": "/busy", "cmd": "while :; do :; done", "cpus": 0.1, "mem": 16,
         "env": {"PASSWORD": "hidden-word"}}"#;

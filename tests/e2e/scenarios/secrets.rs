@@ -200,7 +200,7 @@ fn an_app_waits_for_a_secret_that_is_missing() {
     put(&node, "tls/key", KEY);
     node.api("POST", "/v2/apps", Some(&app())).expect(201);
     let why = || String::from_utf8_lossy(&node.bramble(&["why", "vaulted"]).stdout).into_owned();
-    let missing = "secret 'prod/password' does not exist (bramble secret put prod/password)";
+    let missing = "secret 'prod/password' does not exist (bramble secret create prod/password)";
     eventually("the missing secret's name", || why().contains(missing).then_some(()));
     assert!(node.tasks("vaulted").is_empty(), "nothing starts without it");
     put(&node, "prod/password", PASSWORD.as_bytes());

@@ -63,7 +63,7 @@ fn a_user_logs_in_from_another_host() {
     let without_users = run_remotely(&node, &["login", &url, "--user", "joe"], PASSWORD);
     assert!(
         !without_users.status.success()
-            && combined_output(&without_users).contains("bramble user add"),
+            && combined_output(&without_users).contains("bramble user create"),
         "{without_users:?}"
     );
     let added = node.bramble_with_input(&["user", "add", "joe", "operate"], PASSWORD.as_bytes());

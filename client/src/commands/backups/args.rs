@@ -44,7 +44,7 @@ pub struct RepositoryArgs {
     /// Image with restic and /bin/sh [default: restic/restic:0.18.1]
     #[arg(long, value_name = "IMAGE")]
     restic_image: Option<String>,
-    /// Memory limit of restic in MiB [default: 256]
+    /// Memory limit of restic [default: 256M]
     #[arg(long, value_name = "SIZE", value_parser = crate::commands::args::mebibytes)]
     restic_memory: Option<u32>,
 }

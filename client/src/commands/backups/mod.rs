@@ -16,6 +16,7 @@ use crate::commands::args::GlobalArgs;
 use anyhow::{Result, bail};
 use args::ContentArgs;
 use clap::{Args, Subcommand};
+use std::io::{IsTerminal, stdin};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
@@ -74,6 +75,9 @@ async fn create(client: &Client, global: &GlobalArgs, args: BackupArgs) -> Resul
     let passphrase = if args.unencrypted {
         None
     } else {
+        if args.passphrase_file.is_none() && stdin().is_terminal() {
+            crate::output::note!("Writing a backup to {}", args.path.display());
+        }
         let Some(entered) = passphrase::read(args.passphrase_file.as_deref(), true).await? else {
             bail!(
                 "a backup contains all cluster keys. Provide a passphrase with \

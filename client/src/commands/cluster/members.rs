@@ -1,4 +1,4 @@
-//! `masters`, `rm-node` and `token`: manage cluster membership and the join token.
+//! `node masters`, `node rm` and `token`: manage cluster membership and the join token.
 
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;

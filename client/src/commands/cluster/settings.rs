@@ -33,7 +33,7 @@ pub struct SettingsArgs {
 pub fn long_help() -> String {
     let settings = bramble_protocol::settings::of_cluster()
         .map(|setting| format!("\n\n{}: {}", setting.name, setting.help()));
-    "Show or change cluster-wide settings\n\nThe value `default` removes a setting. A value in a node's own configuration wins.".to_string() + &String::from_iter(settings)
+    "Show or change cluster-wide settings\n\nThe value `default` removes a setting. A value in a node's own configuration takes precedence.".to_string() + &String::from_iter(settings)
 }
 
 fn assignment(text: &str) -> Result<(String, String), &'static str> {

@@ -129,7 +129,7 @@ fn render_apps(apps: &[App]) -> String {
     }
     let more = match sorted.len().saturating_sub(APPS_SHOWN) {
         0 => String::new(),
-        more => format!("{more} more: bramble apps\n"),
+        more => format!("{more} more: bramble app ls\n"),
     };
     format!("\n{}{more}", table.render())
 }
@@ -151,7 +151,7 @@ mod tests {
         let text = render_apps(&apps);
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[2].starts_with("/broken") && lines[2].contains("1/2"), "{text}");
-        assert_eq!(lines.last(), Some(&"6 more: bramble apps"));
+        assert_eq!(lines.last(), Some(&"6 more: bramble app ls"));
         assert_eq!(render_apps(&[]), "");
     }
 }

@@ -44,7 +44,7 @@ enum KvCommand {
         /// The value, or `-` to read it from standard input
         #[arg(allow_negative_numbers = true)]
         value: String,
-        /// Delete the key after this many seconds
+        /// Delete the key after this time
         #[arg(long, value_name = "DURATION", value_parser = seconds::<u32>)]
         ttl: Option<u32>,
         /// Fail unless the key has this value

@@ -112,6 +112,7 @@ pub async fn run(
 ) -> Result<u8> {
     source.files.search_parents();
     let (action, services) = match command {
+        ComposeCommand::Ls { all } => return super::compose_list::run(client, global, all).await,
         ComposeCommand::Up(args) => return Box::pin(up(client, global, source, args)).await,
         ComposeCommand::Run(args) => {
             return Box::pin(compose_run::run(client, global, source, args)).await;

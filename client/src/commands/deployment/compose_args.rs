@@ -45,6 +45,12 @@ pub(super) enum ComposeCommand {
         #[arg(long)]
         services: bool,
     },
+    /// List projects
+    Ls {
+        /// Also list projects whose services are all stopped
+        #[arg(short, long)]
+        all: bool,
+    },
     /// Print the logs of services
     Logs {
         #[command(flatten)]

@@ -4,6 +4,7 @@ pub(super) mod build;
 pub(super) mod compose;
 mod compose_args;
 mod compose_files;
+mod compose_list;
 mod compose_run;
 mod definition;
 pub(super) mod deploy;

@@ -21,12 +21,12 @@ const APPS_SHOWN: usize = 30;
 
 #[derive(Args, Clone, Debug)]
 pub struct TopArgs {
-    /// Refresh interval in seconds
+    /// Refresh interval
     #[arg(short, long, value_name = "DURATION", default_value_t = 2,
         value_parser = delay)]
     delay: u64,
     /// Print once and exit (the default without a terminal)
-    #[arg(long)]
+    #[arg(long, alias = "no-stream")]
     once: bool,
 }
 

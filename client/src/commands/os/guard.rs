@@ -71,7 +71,7 @@ mod tests {
             (&[None], "a", None),
             (&[None, reachable], "b", None),
             (&[None, reachable, reachable], "b", None),
-            (&[None, reachable, unreachable], "b", Some("rm-node c")),
+            (&[None, reachable, unreachable], "b", Some("node rm c")),
             // The node is not a voter, or is itself the unreachable master.
             (&[None, reachable, unreachable], "agent", None),
             (&[None, reachable, None], "c", None),

@@ -48,7 +48,7 @@ pub struct RemoveArgs {
 #[derive(Args, Debug)]
 pub struct ScaleArgs {
     /// App ID and instance count, as APP=N
-    #[arg(value_parser = parse_scale)]
+    #[arg(value_name = "APP=N", value_parser = parse_scale)]
     app: Scale,
     /// Override a deployment in progress
     #[arg(long)]

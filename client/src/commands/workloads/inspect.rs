@@ -13,7 +13,7 @@ use serde_json::Value;
 
 #[derive(Args, Debug)]
 pub struct InspectArgs {
-    /// App ID, pod ID, job name, node name or ID, or network name, looked up in this order
+    /// Task ID, app ID, pod ID, job name, node name or ID, or network name, looked up in this order
     #[arg(value_parser = crate::commands::args::name)]
     name: String,
 }
@@ -26,6 +26,9 @@ enum Kind {
 }
 
 pub async fn run(client: &Client, InspectArgs { name }: InspectArgs) -> Result<u8> {
+    if name.contains(".instance-") {
+        return task(client, &name).await;
+    }
     let id = name.trim_matches('/');
     for kind in [Kind::App, Kind::Pod, Kind::Job] {
         match fetch(client, kind, id).await {
@@ -47,6 +50,26 @@ pub async fn run(client: &Client, InspectArgs { name }: InspectArgs) -> Result<u
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// Prints a task of an app, or the pod to which a container belongs. The ID may be abbreviated.
+async fn task(client: &Client, id: &str) -> Result<u8> {
+    let response = client.tasks().await?;
+    let tasks = response.parse()?.tasks;
+    let matches = Vec::from_iter((0..tasks.len()).filter(|index| tasks[*index].id.starts_with(id)));
+    match matches[..] {
+        [index] => print_json(&response.json["tasks"][index])?,
+        [] => {
+            let container = super::pods::containers(client)
+                .await?
+                .into_iter()
+                .find(|container| container.id == id);
+            let Some(container) = container else { bail!("no task has the ID {id}") };
+            print_json(&client.pod_status(&container.pod).await?.json)?;
+        }
+        _ => bail!("{id} matches several tasks. Use an ID from `bramble ps`"),
+    }
+    Ok(0)
 }
 
 pub async fn nodes(client: &Client, names: &[String]) -> Result<u8> {

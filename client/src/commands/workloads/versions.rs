@@ -28,7 +28,8 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: VersionsArgs) -> Re
     for version in &list.versions {
         definitions.push(client.app_version(&args.app, version).await?);
     }
-    let mut table = Table::new(&["VERSION", "INSTANCES", "IMAGE/COMMAND", "CHANGED", ""]);
+    // Scripts expect the marker right after the command.
+    let mut table = Table::new(&["VERSION", "INSTANCES", "IMAGE/COMMAND", "", "CHANGED"]);
     for (index, (version, definition)) in list.versions.into_iter().zip(&definitions).enumerate() {
         let app = definition.parse()?;
         let previous = definitions.get(index + 1).unwrap_or(definition);
@@ -39,7 +40,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: VersionsArgs) -> Re
             _ => "",
         };
         let instances = app.instances.to_string();
-        table.row(vec![version, instances, image_or_command(&app), changed, note.into()]);
+        table.row(vec![version, instances, image_or_command(&app), note.into(), changed]);
     }
     print(&table.render())?;
     Ok(0)

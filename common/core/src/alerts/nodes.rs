@@ -32,7 +32,7 @@ pub(super) fn alerts(state: &State, offers: &[Offer]) -> Vec<Alert> {
                     .any(|(other_id, other)| other_id != id && other.name == agent.name);
                 let argument = if is_ambiguous { id.as_str() } else { &agent.name };
                 let remedy =
-                    format!("{remedy}; to remove it permanently: bramble rm-node {argument}");
+                    format!("{remedy}; to remove it permanently: bramble node rm {argument}");
                 alerts.push(node.alert(Kind::NodeUnreachable, "node is unreachable", remedy));
             }
             None => {

@@ -81,7 +81,8 @@ fn app_alert(state: &State, record: &AppRecord, problem: Problem<'_>) -> Alert {
         }
         (Problem::Unschedulable, _) => (Kind::AppPending, "waiting for a missing secret".into()),
         (Problem::AwaitingPromotion, _) => {
-            remedy = format!("bramble deployment promote {name}, or bramble withdraw {name}");
+            remedy =
+                format!("bramble deployment promote {name}, or bramble deployment withdraw {name}");
             (Kind::AwaitingPromotion, "new version is awaiting promotion".into())
         }
     };

@@ -388,7 +388,7 @@ impl VolumeConflict {
                 format!("bramble volume move {volume} {other_host}")
             }
             Self::Busy { volume, .. } if volume.starts_with('/') => {
-                "wait, or see bramble backups".into()
+                "wait, or see bramble backup status".into()
             }
             Self::Busy { volume, .. } => format!("wait, or see bramble volume inspect {volume}"),
             Self::Writer { .. } => "wait until its tasks have exited".into(),

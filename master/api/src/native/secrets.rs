@@ -13,6 +13,7 @@ use bramble_core::model::{SecretRecord, State, secret_name};
 use bramble_net::{HttpsCa, certificate_of};
 use bramble_protocol::native::{HttpsCaResponse, SecretView, Secrets};
 use bramble_protocol::secret::{SECRET_BYTES_MAX, Secret};
+use bramble_protocol::settings;
 use bramble_protocol::timestamp;
 use bramble_protocol::{HTTPS_CA_SECRET, is_cluster_secret};
 use http::StatusCode;
@@ -97,6 +98,13 @@ pub(crate) async fn remove(
             "this is the cluster's CA for HTTPS. Without it, every login and every client that trusts \
              it stops working. To remove it anyway, use --force (force=true)",
         ));
+    }
+    if let Some(setting) = name.strip_prefix(settings::SECRETS_PREFIX)
+        && call.api().store.read(|state| state.settings.masters.contains_key(setting))
+    {
+        return Err(ApiError::Argument(format!(
+            "this secret holds a setting. Remove it with `bramble settings {setting}=default`"
+        )));
     }
     change::commit(call, Command::RemoveSecret { name: name.into() }).await?;
     tracing::info!(name, "secret removed");

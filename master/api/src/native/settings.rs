@@ -18,7 +18,7 @@ use bramble_master::settings::Settings;
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::secret::Secret;
 use bramble_protocol::settings::{
-    self, ACME, API_PORT, CLUSTER_ADDRESS, Declaration, NETWORK_RANGE, stored,
+    self, ACME, API_PORT, CLUSTER_ADDRESS, Declaration, NETWORK_RANGE, Scope, stored,
 };
 use http::StatusCode;
 use http::header::WARNING;
@@ -78,7 +78,10 @@ pub(crate) async fn patch(
         let secret = secret.map_err(|rule| invalid(name, rule))?;
         secrets
             .extend(secret.map(|value| (setting.secret_name(), Secret::new(value.into_bytes()))));
-        compat::check_setting(call, setting)?;
+        // A client may send back all the values that it has read.
+        if setting.scope != Scope::Masters || new.masters != old.masters {
+            compat::check_setting(call, setting)?;
+        }
     }
     if changes.keys().any(|name| name.starts_with(ACME.name)) {
         // Another master may have no configuration of its own.

@@ -5,6 +5,7 @@ use crate::testing::Node;
 use crate::testing::client::TestResponse;
 use bramble_core::level;
 use bramble_core::model::{Agent, AgentId, ClusterSettings};
+use bramble_protocol::settings::{self, Scope, stored};
 use serde_json::{Value, json};
 
 const SETTINGS: &str = "/v1/bramble/settings";
@@ -17,13 +18,21 @@ async fn patch(node: &Node, query: &str, body: &Value) -> TestResponse {
 async fn settings_are_changed_and_reset() {
     let node = node().await;
     node.edit(|state| state.level = level::DOCKER_LIFECYCLE.first_level());
-    let defaults = json!({
+    let mut defaults = json!({
         "dropout-tolerance": "auto", "network-range": "auto", "network-transport": "wireguard",
         "cluster-address": "none", "trusted-proxies": "none",
         "allow-host-volumes": "false", "allow-privileged": "false", "api-port": "default",
         "forward-all": "false",
     });
+    let add_masters = |all: &mut Value| {
+        for setting in settings::in_scope(Scope::Masters) {
+            all[setting.name] = stored::show(&ClusterSettings::default(), None, setting).into();
+        }
+    };
+    add_masters(&mut defaults);
     assert_eq!(node.get(SETTINGS).await.json(), defaults);
+    let too_new = patch(&node, "", &json!({"webhook": "http://a.test/"})).await;
+    assert!(too_new.text.contains("all masters to be upgraded"), "{too_new:?}");
     let mut changed = json!({
         "dropout-tolerance": "30s", "network-range": "10.64.0.0/16", "network-transport": "plain",
         "cluster-address": "192.168.1.250", "trusted-proxies": "192.168.1.2, fd00::/8,192.168.1.2",
@@ -32,6 +41,7 @@ async fn settings_are_changed_and_reset() {
     });
     let response = patch(&node, "", &changed).await;
     changed["trusted-proxies"] = json!("192.168.1.2/32,fd00::/8");
+    add_masters(&mut changed);
     assert_eq!(response.json(), changed);
     let mut reset = defaults.clone();
     for name in ["allow-host-volumes", "allow-privileged", "forward-all"] {

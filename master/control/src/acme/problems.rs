@@ -73,7 +73,7 @@ pub(super) fn find(
             let what =
                 "the ACME certificate is not renewed, because the leader has no acme setting";
             let remedy = format!(
-                "set acme on all masters, or run `bramble secret rm {}` to use the cluster's CA",
+                "run `bramble settings acme=URL`, or `bramble secret rm {}` to use the cluster's CA",
                 acme_certificate_secret(host)
             );
             problem(what.into(), remedy)
@@ -137,7 +137,7 @@ pub(super) fn not_orderable(host: &str, by_dns: bool) -> Option<Problem> {
     if host.contains('*') && !by_dns {
         let what = "not ordered from the ACME server: a wildcard needs the DNS-01 challenge";
         let remedy = format!(
-            "set acme-dns on all masters, or store a wildcard certificate in a secret and name it in the \
+            "run `bramble settings acme-dns=PROVIDER`, or store a wildcard certificate in a secret and name it in the \
              {LABEL_CERTIFICATE} label"
         );
         return problem(what.into(), remedy);

@@ -60,7 +60,7 @@ texts! {
     no_usage_hint: "Usage is measured every 30 seconds.", "사용량은 30초마다 측정됩니다.", "每 30 秒测量一次使用量。", "使用状況は 30 秒ごとに計測されます。";
     node: "Node", "노드", "节点", "ノード";
     cluster_settings: "Cluster settings", "클러스터 설정", "集群设置", "クラスターの設定";
-    setting_hint: "Enter default to remove the value. A value in a node's own configuration wins.", "값을 제거하려면 default를 입력하세요. 노드 자체 구성의 값이 우선합니다.", "输入 default 可移除该值。节点自身配置中的值优先。", "値を削除するには default と入力します。ノード自身の設定値が優先されます。";
+    setting_hint: "Enter “default” to remove the value. A node's own configuration takes precedence.", "값을 제거하려면 default를 입력하세요. 노드 자체 구성의 값이 우선합니다.", "输入 default 可移除该值。节点自身配置中的值优先。", "値を削除するには default と入力します。ノード自身の設定値が優先されます。";
     node_settings: "Node settings", "노드 설정", "节点设置", "ノードの設定";
     node_settings_hint: "Either permission lets every user who can deploy take control of the node. A value in the node's own configuration wins.", "두 권한 모두 배포할 수 있는 모든 사용자가 노드를 제어할 수 있게 합니다. 노드 자체 구성의 값이 우선합니다.", "任一权限都会让所有可部署的用户控制该节点。节点自身配置中的值优先。", "どちらの権限でも、デプロイできるすべてのユーザーがノードを制御できるようになります。ノード自身の設定値が優先されます。";
     nodes_hint: "Machines that run tasks", "태스크를 실행하는 머신", "运行任务的机器", "タスクを実行するマシン";

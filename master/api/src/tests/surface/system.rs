@@ -142,7 +142,7 @@ async fn v2_plugins_config_and_pages() {
             .part("<main"),
         line("an unknown web UI path", "GET /ui/x", 404).message("URI not found"),
         line("help", "GET /help", 200).header("content-type", "text/plain").part("/v2/artifacts"),
-        line("the console is the help", "GET /api-console", 200).part("/v2/apps/{id}"),
+        line("the console is the help", "GET /api-console", 200).part("/v2/apps/{app}"),
         line("no schema", "GET /public/api/v2/schema/AppDefinition.json", 404),
     ])
     .await;
