@@ -1,6 +1,6 @@
 # Prometheus configuration for a bramble cluster. Run as root on a node:
 #
-#   bramble user add prometheus --no-password
+#   bramble user create prometheus --no-password
 #   bramble user token prometheus scrape > bramble.token
 #   bramble ca > bramble-ca.pem
 #
