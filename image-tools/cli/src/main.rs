@@ -142,7 +142,7 @@ struct BoxArgs {
     #[arg(long, value_enum, default_value = "libvirt")]
     provider: Provider,
     /// Set the VM's disk size
-    #[arg(long, value_parser = parse_size, default_value = "8G")]
+    #[arg(long, value_parser = disk_size, default_value = "8G")]
     size: u64,
 }
 
@@ -192,7 +192,7 @@ struct BuildArgs {
     #[arg(long, value_name = "TAR")]
     preload: Vec<PathBuf>,
     /// Set the disk size, for example 4G; nodes grow to fill their disk at boot
-    #[arg(long, value_parser = parse_size)]
+    #[arg(long, value_parser = disk_size)]
     size: Option<u64>,
     /// Set the version name [default: bramble's version and a content digest]
     #[arg(long, value_name = "VERSION")]
@@ -214,16 +214,11 @@ struct BuildArgs {
     json: bool,
 }
 
-/// Parses a size: `512M`, `4G`.
-fn parse_size(text: &str) -> Result<u64, String> {
-    const HINT: &str = "expected a number followed by M or G, for example 4G";
-    let text = text.trim_end_matches("iB").trim_end_matches('B');
-    let (number, unit) = match text.strip_suffix(['M', 'm']) {
-        Some(number) => (number, 1 << 20),
-        None => (text.strip_suffix(['G', 'g']).ok_or(HINT)?, 1 << 30),
-    };
-    let number: u64 = number.parse().map_err(|_| HINT)?;
-    number.checked_mul(unit).ok_or_else(|| HINT.into())
+/// Parses a disk size such as `512M` or `4G`, and rounds it down to whole MiB.
+fn disk_size(text: &str) -> Result<u64, &'static str> {
+    const MIB: u64 = 1 << 20;
+    let bytes = bramble_image_format::units::parse_size(text).filter(|bytes| *bytes >= MIB);
+    bytes.map(|bytes| bytes / MIB * MIB).ok_or("expected a size of at least 1M, for example 4G")
 }
 
 /// Parses `name=value`.

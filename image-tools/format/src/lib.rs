@@ -23,3 +23,5 @@ pub use release::Release;
 /// `bramble-init` does not depend on the whole core crate.
 #[path = "../../../common/core/src/text.rs"]
 pub mod text;
+#[path = "../../../common/core/src/units.rs"]
+pub mod units;
