@@ -2,6 +2,24 @@
 
 use clap::ValueEnum;
 
+const STATUSES: [&str; 14] = [
+    "pending",
+    "staging",
+    "starting",
+    "running",
+    "killing",
+    "unreachable",
+    "stopped",
+    "completed",
+    "exited",
+    "finished",
+    "failed",
+    "killed",
+    "error",
+    "lost",
+];
+const HEALTH_STATES: [&str; 3] = ["healthy", "unhealthy", "none"];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Key {
     Name,
@@ -17,12 +35,22 @@ pub struct Filter {
 }
 
 impl Filter {
-    pub fn parse(text: &str) -> Result<Self, &'static str> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let parsed = text.split_once('=').and_then(|(key, value)| {
             Some(Self { key: Key::from_str(key, true).ok()?, value: value.into() })
         });
-        parsed
-            .ok_or("expected name=, status=, health= or node= with a value, such as status=running")
+        let filter = parsed.ok_or(
+            "expected name=, status=, health= or node= with a value, such as status=running",
+        )?;
+        let allowed = match filter.key {
+            Key::Status => &STATUSES[..],
+            Key::Health => &HEALTH_STATES,
+            Key::Name | Key::Node => return Ok(filter),
+        };
+        if !allowed.contains(&filter.value.as_str()) {
+            return Err(format!("expected one of: {}", allowed.join(", ")));
+        }
+        Ok(filter)
     }
 }
 
@@ -45,5 +73,17 @@ impl TaskFacts<'_> {
         filters
             .iter()
             .all(|filter| filters.iter().filter(|other| other.key == filter.key).any(matches))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistyped_state_is_refused_instead_of_matching_nothing() {
+        assert!(Filter::parse("status=runing").unwrap_err().contains("running"));
+        assert!(Filter::parse("health=ok").unwrap_err().contains("healthy"));
+        assert!(Filter::parse("status=running").is_ok());
     }
 }
