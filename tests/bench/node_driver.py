@@ -88,6 +88,8 @@ class Node(Api):
         while self.try_call("GET", "/v2/leader")[0] != 200:
             if self.process and self.process.poll() is not None:
                 raise RuntimeError(f"bramble up exited:\n{pathlib.Path(self.log).read_text()}")
+            if time.monotonic() - begin > PATIENCE_S:
+                raise TimeoutError(f"the node did not become the leader; see {self.log}")
             time.sleep(0.005)
         return time.monotonic() - begin
 
@@ -119,7 +121,10 @@ class Node(Api):
         return found
 
     def wait_until_empty(self) -> None:
+        deadline = time.monotonic() + PATIENCE_S
         while self.must("GET", "/v2/tasks")["tasks"] or self.must("GET", "/v2/deployments"):
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"tasks or deployments remain; see {self.log}")
             time.sleep(0.005)
 
     def start_app(self, app: dict[str, object]) -> float:

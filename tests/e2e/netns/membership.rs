@@ -284,4 +284,8 @@ fn cloned_disks_and_duplicate_names_are_detected() {
         log.contains("--name").then_some(())
     });
     assert_eq!(cluster.connected(0), Some(3));
+
+    // `bramble up` would be refused on a node that joined as an agent.
+    let advice = String::from_utf8(cluster.lab.node_mut(second).down().stdout).unwrap();
+    assert!(advice.contains("bramble agent"), "{advice}");
 }
