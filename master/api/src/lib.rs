@@ -149,7 +149,7 @@ pub type TlsSource = Arc<dyn Fn() -> Option<Arc<ServerConfig>> + Send + Sync>;
 /// Makes this master step down as leader shortly.
 pub type StepDown = Arc<dyn Fn() + Send + Sync>;
 
-/// What the API reads and calls on every node.
+/// The API's state and services on every node.
 #[derive(Clone)]
 pub struct Api {
     pub node_id: NodeId,
@@ -169,7 +169,7 @@ pub struct Api {
     pub control_plane: Option<Arc<ControlPlane>>,
 }
 
-/// What the API reads and calls on a master.
+/// The API's additional state and services on a master.
 pub struct ControlPlane {
     pub propose: Arc<dyn Propose>,
     pub gate: Arc<dyn ReadGate>,

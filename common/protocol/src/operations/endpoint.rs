@@ -1,4 +1,4 @@
-//! What the table of operations says about a path and its methods.
+//! The declaration of a path and its methods.
 
 use super::Parameter;
 use http::Method;

@@ -58,7 +58,7 @@ pub trait Visitor {
     fn operation<O: Operation>(&mut self);
 }
 
-/// Where an operation's request goes.
+/// The path and query of an operation's request.
 #[derive(Clone)]
 pub struct Route {
     pub endpoint: &'static Endpoint,

@@ -19,7 +19,7 @@ pub const SECRETS_PREFIX: &str = "bramble-settings/";
 /// Is shown in place of a secret value.
 pub const HIDDEN: &str = "(hidden)";
 
-/// Where a setting can be set. A node's own configuration always wins.
+/// The scope of a setting. A node's own configuration always wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// In a node's configuration.
@@ -34,7 +34,7 @@ pub enum Scope {
     EachNode,
 }
 
-/// How a node's configuration gives the value.
+/// The form of the value in a node's configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flag {
     /// `--name VALUE`, with this placeholder.

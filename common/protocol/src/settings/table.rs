@@ -109,7 +109,7 @@ settings! {
         /// The hostname or address, without a port, at which clients reach this node's tasks. The default is the
         /// node's address on the cluster's network.
         ADVERTISE_HOST = "advertise-host", "", Node, Value("HOST") => host -> Option<String>;
-        /// Who can query the node's [DNS server](../guides/service-discovery.md#dns). `network` resolves app names
+        /// The permitted clients of the node's [DNS server](../guides/service-discovery.md#dns). `network` resolves app names
         /// for everyone, and other names only for this host and its containers. `machine` serves only this host and
         /// its containers. `off` disables the server, except for tasks on networks.
         DNS = "dns", "network", Node, Value("WHO") => text -> String;

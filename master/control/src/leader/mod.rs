@@ -1,4 +1,4 @@
-//! What only the leader knows, and its access to the state and the agents.
+//! The leader's unreplicated state, and its access to the store and the agents.
 
 mod access;
 pub mod alert_board;
