@@ -19,6 +19,7 @@ use bramble_client::help;
 use bramble_client::output::{print, print_json};
 use bramble_client::program::{self, VERSION, block_on};
 use bramble_core::model::NodeRole;
+use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use config::NodeArgs;
 use std::ffi::OsString;
@@ -177,6 +178,15 @@ fn main() -> ExitCode {
     bramble_storage::restart_on_unreadable_store();
     let matches = grammar::parse(root);
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let stops_node = matches!(
+        cli.command,
+        Command::Down(_) | Command::ResetIdentity(_) | Command::Recover(_) | Command::Uninstall(_)
+    );
+    if stops_node && matches.value_source("url") == Some(ValueSource::CommandLine) {
+        return program::exit_code(Err(anyhow::anyhow!(
+            "this command acts only on the host on which it runs. Run it on that node, without --url"
+        )));
+    }
     program::exit_code(run(cli))
 }
 

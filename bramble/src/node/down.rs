@@ -5,16 +5,23 @@ use super::agent::stop_tasks;
 use super::directories::{DataDirLock, try_claim, write_down_marker};
 use crate::config::NodeConfig;
 use anyhow::{Context, Result, bail};
+use bramble_client::api::{Client, Target};
 use bramble_client::output::print;
+use bramble_master::membership::bootstrap::identity_dir;
+use bramble_net::Identity;
+use bramble_protocol::operations as op;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::time::{Duration, Instant};
 
 /// How long to wait for a node to exit: its apps' longest grace period plus its own shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(600);
+/// A node that hangs must still be stoppable.
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub async fn run(config: NodeConfig) -> Result<u8> {
+    check_same_node(&config).await?;
     if !config.data_dir.exists() {
         print(&format!("nothing to stop: {} does not exist\n", config.data_dir.display()))?;
         return Ok(0);
@@ -31,6 +38,28 @@ pub async fn run(config: NodeConfig) -> Result<u8> {
         count => format!("down: stopped {count} tasks; run {up} to restart them\n"),
     })?;
     Ok(0)
+}
+
+/// Fails if the run directory belongs to another node than the data directory.
+async fn check_same_node(config: &NodeConfig) -> Result<()> {
+    let Some(client) = Target::socket(&config.run_dir).map(Client::new) else { return Ok(()) };
+    let response =
+        tokio::time::timeout(IDENTIFY_TIMEOUT, client.call(op::GetLocalNode::new())).await;
+    let Some(running) = response.ok().and_then(|response| response.ok()?.parse().ok()) else {
+        return Ok(());
+    };
+    let identity = Identity::load(&identity_dir(&config.data_dir)).ok().flatten();
+    if identity
+        .map_or(!config.data_dir.exists(), |identity| identity.key.node_id().as_str() != running.id)
+    {
+        bail!(
+            "{} belongs to {}, but {} does not. Nothing was stopped. Pass the --data-dir and --run-dir of one node",
+            config.run_dir.display(),
+            running.name,
+            config.data_dir.display()
+        );
+    }
+    Ok(())
 }
 
 /// Stops the node and then its containers, before the host takes down the network and remote file
