@@ -1,5 +1,6 @@
 //! The CLI's nouns and verbs against a real node, and the CLI of the previous release.
 
+use bramble_tests::eventually;
 use bramble_tests::{BusyboxImage, Node, Release, bramble, e2e, require_programs, succeed};
 use serde_json::json;
 use std::path::Path;
@@ -280,4 +281,20 @@ fn down_stops_nothing_if_its_arguments_name_two_nodes() {
             .contains("without --url")
     );
     assert!(node.is_up());
+}
+
+#[e2e]
+fn exited_tasks_and_stopped_apps_can_be_scripted() {
+    let node = Node::start();
+    shell(
+        &node,
+        &bramble(),
+        r#"echo '{"id": "a", "cmd": "exit 3", "mem": 16}' | bramble deploy -"#,
+    );
+    let id = eventually("an exit", || {
+        run(&node, "ps -q --filter status=exited").lines().next().map(String::from)
+    });
+    assert!(run(&node, &format!("inspect {id}")).contains(r#""exitCode": 3"#));
+    run(&node, "stop a; bramble start a; bramble stop a --wait");
+    assert!(run(&node, "restart a 2>&1").contains("bramble start a"));
 }

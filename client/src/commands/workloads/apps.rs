@@ -10,6 +10,7 @@ use crate::commands::cluster::network;
 use crate::commands::data::project_files::remove_unused_files;
 use crate::commands::data::volumes;
 use crate::commands::wait::{self, WaitArgs};
+use crate::output::note;
 use crate::output::{print, print_json, report};
 use crate::table::Table;
 use anyhow::{Result, bail};
@@ -186,9 +187,15 @@ pub async fn control(
             force |= is_only_scaling(client, id).await;
             0
         }
-        Action::Start => u32::try_from(previous_count(client, id).await?)?,
+        Action::Start => {
+            force |= is_only_scaling(client, id).await;
+            u32::try_from(previous_count(client, id).await?)?
+        }
         Action::Restart => {
             let response = client.restart_app(id, force).await?;
+            if client.app(id).await?.parse()?.app.is_some_and(|app| app.instances == 0) {
+                note!("note: {id} has no instances to restart. Start it with `bramble start {id}`");
+            }
             return wait::report(
                 client,
                 global,

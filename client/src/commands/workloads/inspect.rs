@@ -60,6 +60,10 @@ async fn task(client: &Client, id: &str) -> Result<u8> {
     match matches[..] {
         [index] => print_json(&response.json["tasks"][index])?,
         [] => {
+            let exited = client.call(op::ListExitedTasks::new()).await?.parse()?;
+            if let Some(exit) = exited.iter().find(|exit| exit.task_id == id) {
+                return print_json(&serde_json::to_value(exit)?).map(|()| 0);
+            }
             let container = super::pods::containers(client)
                 .await?
                 .into_iter()

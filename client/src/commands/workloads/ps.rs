@@ -91,19 +91,21 @@ pub async fn list(
     if let Some(tasks) = response.json["tasks"].as_array_mut() {
         tasks.retain(|_| selected.next().unwrap_or_default());
     }
+    let selects_exited = args.filter.iter().any(Filter::selects_exited);
+    let all = args.all || selects_exited;
+    let mut exited =
+        if all { client.call(op::ListExitedTasks::new()).await?.parse()? } else { Vec::new() };
+    exited.retain(|exit| is_shown(&exit.app) && matches(&exit.app, "exited", "-", &exit.host));
     if args.quiet {
-        return print(
-            &response.parse()?.tasks.into_iter().map(|task| task.id + "\n").collect::<String>(),
-        )
-        .map(|()| 0);
+        let running = response.parse()?.tasks.into_iter().map(|task| task.id);
+        // Scripts pass the output of a plain `ps -aq` to commands that need a running task.
+        let exited = exited.into_iter().filter(|_| selects_exited).map(|exit| exit.task_id);
+        return print(&String::from_iter(running.chain(exited).map(|id| id + "\n"))).map(|()| 0);
     }
     let stale = stale::reason(&response.headers);
     if let Some(reason) = &stale {
         stale::warn(reason);
     }
-    let mut exited =
-        if args.all { client.call(op::ListExitedTasks::new()).await?.parse()? } else { Vec::new() };
-    exited.retain(|exit| is_shown(&exit.app) && matches(&exit.app, "exited", "-", &exit.host));
     let mut of_frameworks =
         if stale.is_some() { Vec::new() } else { client.visible_framework_tasks(None).await };
     of_frameworks.retain(|task| is_shown(&task.framework) || is_shown(&task.id));
@@ -119,7 +121,7 @@ pub async fn list(
         if !of_frameworks.is_empty() {
             json["frameworkTasks"] = serde_json::to_value(&of_frameworks)?;
         }
-        if args.all {
+        if all {
             json["ended"] = serde_json::to_value(&exited)?;
         }
         print_json(&json)?;
@@ -181,7 +183,7 @@ pub async fn list(
             task.node,
         ]);
     }
-    if args.all && stale.is_none() {
+    if all && stale.is_none() {
         let tasks = response.parse()?.tasks;
         for app in client.apps().await?.parse()?.apps {
             let is_service = is_shown(&app.id) && app.labels.contains_key(LABEL_PROJECT);
@@ -209,7 +211,7 @@ pub async fn list(
         exited.fit(COLUMNS_MAX, &["APP", "STATE", "MESSAGE", "RESTARTS", "NODE"]);
     }
     table.sorted().print()?;
-    if args.all {
+    if all {
         print(&format!("\n{}", exited.render()))?;
     }
     Ok(0)

@@ -35,6 +35,10 @@ pub struct Filter {
 }
 
 impl Filter {
+    pub fn selects_exited(&self) -> bool {
+        self.key == Key::Status && self.value == "exited"
+    }
+
     pub fn parse(text: &str) -> Result<Self, String> {
         let parsed = text.split_once('=').and_then(|(key, value)| {
             Some(Self { key: Key::from_str(key, true).ok()?, value: value.into() })
