@@ -370,10 +370,10 @@ one('#import').onclick = importText;
 addEventListener('beforeunload', (event) => isDirty && event.preventDefault());
 
 if (edited) {
-  form.inert = true;
   original = await fetchEdited();
   form.inert = !original;
   field('id').readOnly = true;
 }
 load(original ? writable(original) : app);
+form.hidden = false;
 if (original || !edited) await validate();

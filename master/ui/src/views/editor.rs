@@ -47,7 +47,8 @@ pub(crate) fn view(context: &Context<'_>) -> Option<View> {
                 }
             }
         }
-        form #editor .split autocomplete="off" novalidate data-edited=[id] data-pod[edited.is_some_and(|app| app.is_pod())] data-texts=(texts) {
+        // The script shows the form, because it would miss earlier input.
+        form #editor .split hidden autocomplete="off" novalidate data-edited=[id] data-pod[edited.is_some_and(|app| app.is_pod())] data-texts=(texts) {
             div.stack {
                 div #notes .banner.warn hidden { b { (t.import_notes()) } ul lang="en" {} }
                 div.card.list.as-form {

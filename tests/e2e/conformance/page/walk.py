@@ -245,6 +245,17 @@ def canary(page: Page, url: str) -> None:
         expect(page.locator(".facts")).to_contain_text(f"sleep {1000 if seconds == 2000 else seconds}")
 
 
+def slow_script(page: Page) -> None:
+    """The editor takes no input before its script runs, which would discard that input."""
+    go(page, "Apps")
+    page.route("**/create.js*", lambda route: route.abort())
+    link(page, "Create app").click()
+    page.wait_for_url("**/ui/create")
+    expect(title(page)).to_have_text("Create app")
+    expect(page.get_by_text("Compose or docker run")).to_be_hidden()
+    page.unroute_all()
+
+
 def compose_project(page: Page) -> None:
     go(page, "Apps")
     link(page, "Create app").click()
@@ -423,6 +434,7 @@ def main() -> None:
         preserves_fields(page, url)
         failures(page, url)
         canary(page, url)
+        slow_script(page)
         compose_project(page)
         a_pod(page)
         jobs(page)
