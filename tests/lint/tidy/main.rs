@@ -73,7 +73,7 @@ const IMPORTS: [(&str, &[&str]); 21] = [
     ("image-tools/disk", &["bramble-oci", IMAGE_FORMAT]),
     ("image-tools/init", &[IMAGE_FORMAT]),
     ("image-tools/lab", &["bramble-disk", IMAGE_FORMAT]),
-    ("image-tools/cli", &["bramble-disk", "bramble-lab"]),
+    ("image-tools/cli", &["bramble-disk", "bramble-image-format", "bramble-lab"]),
     ("tests/support/harness", &[]),
     (
         "tests/simulation",
