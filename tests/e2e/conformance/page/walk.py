@@ -252,7 +252,8 @@ def slow_script(page: Page) -> None:
     link(page, "Create app").click()
     page.wait_for_url("**/ui/create")
     expect(title(page)).to_have_text("Create app")
-    expect(page.get_by_text("Compose or docker run")).to_be_hidden()
+    expect(page.get_by_label("App ID")).to_be_attached()
+    expect(page.get_by_label("App ID")).to_be_hidden()
     page.unroute_all()
 
 
