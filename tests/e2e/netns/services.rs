@@ -52,6 +52,18 @@ pub fn app(id: &str, port: u16, mut labels: Value) -> Value {
         "portDefinitions": [{"port": port, "protocol": "udp,tcp"}], "labels": labels})
 }
 
+/// Waits until both tasks of [`app`] have replied. A task is a backend before it has bound its
+/// port, so until then any single request may fail.
+fn wait_for_both_tasks(cluster: &Cluster, client: usize, request: &[&str]) {
+    let agents = BTreeSet::from([1, 2].map(|host| cluster.lab.address(host).to_string()));
+    let mut servers = BTreeSet::new();
+    cluster.wait_for(&format!("both tasks at {request:?}"), || {
+        let reply = server_reply(cluster, client, request);
+        servers.extend(reply.split_whitespace().next().map(String::from));
+        (servers == agents).then_some(())
+    });
+}
+
 #[e2e(slots = 3, seconds = 20)]
 fn every_node_routes_to_the_tasks_of_an_app() {
     require_programs(&["python3"]);
@@ -61,17 +73,10 @@ fn every_node_routes_to_the_tasks_of_an_app() {
         cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     }
     let address = |host: usize| cluster.lab.address(host).to_string();
-    let agents = BTreeSet::from([address(1), address(2)]);
-    let server = |reply: &str| reply.split(' ').next().unwrap_or_default().to_string();
     for kind in ["tcp", "udp"] {
         // From another host, from the node itself, and over IPv6.
         for at in [address(0), address(1), address(2), "127.0.0.1".into(), "::1".into()] {
-            let mut servers = BTreeSet::new();
-            cluster.wait_for(&format!("both tasks at {at}, {kind}"), || {
-                let reply = server_reply(&cluster, 0, &[&at, "80", kind]);
-                servers.extend(Some(server(&reply)).filter(|server| !server.is_empty()));
-                (servers == agents).then_some(())
-            });
+            wait_for_both_tasks(&cluster, 0, &[&at, "80", kind]);
         }
     }
 
@@ -172,11 +177,10 @@ fn restrictions_of_a_route_hold_at_its_service_port() {
         let definition = app(&format!("/a{port}"), port, labels.clone());
         cluster.write(&[0], "POST", "/v2/apps", &definition.to_string());
         for kind in ["tcp", "udp"] {
-            let serves = |client| {
-                !server_reply(&cluster, client, &[node, &port.to_string(), kind]).is_empty()
-            };
-            cluster.wait_for("another node is served", || serves(1).then_some(()));
-            assert_eq!(serves(3), is_open, "{kind} with {labels}");
+            let request = [node, &port.to_string(), kind];
+            wait_for_both_tasks(&cluster, 1, &request);
+            let is_served = !server_reply(&cluster, 3, &request).is_empty();
+            assert_eq!(is_served, is_open, "{kind} with {labels}");
         }
     }
 }
