@@ -3,6 +3,7 @@
 mod access;
 mod compose;
 mod files;
+mod golden;
 mod loading;
 mod migration;
 mod networks;
