@@ -129,6 +129,12 @@ fn piped_size(bytes: u64) -> String {
     format!("{value:.1}{}", UNITS[unit])
 }
 
+pub fn short_digest(digest: Option<&String>) -> String {
+    digest.map_or("-".into(), |digest| {
+        digest.trim_start_matches("sha256:").chars().take(12).collect()
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

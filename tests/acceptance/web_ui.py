@@ -1,7 +1,6 @@
 """A cluster on slow hardware, operated with only the cards' first partition and a browser."""
 
 import pathlib
-import re
 
 import containers
 import release
@@ -128,8 +127,8 @@ def deploy(page: Page, node: Node) -> str:
     page.get_by_text("Compose or docker run").click()
     fill(page, {"Compose file or docker run command": COMPOSE, "Project name": "blog"})
     button(page, "Import").click()
-    expect(page.locator("[name='@json']")).to_have_value(re.compile("blog"))
-    button(page, "Create app").click()
+    button(page, "Review changes").click()
+    button(page, "Deploy").click()
     content = until("the app", lambda: fetch(f"http://{node.address}:8081/"))
     step("a Compose project runs")
     return content

@@ -82,6 +82,8 @@ pub struct Naming {
     /// The archive's file name without extensions. Needed because most tools write only a tag into
     /// an OCI layout.
     pub file: Option<String>,
+    /// Whether `name` replaces all names in the archive, which must have one image.
+    pub is_exclusive: bool,
 }
 
 impl Naming {
@@ -156,6 +158,9 @@ fn apply_naming(
     naming: &Naming,
     progress: &mut dyn FnMut(String),
 ) -> Result<Vec<ArchiveImage>, ArchiveError> {
+    if naming.is_exclusive {
+        images.iter_mut().for_each(|image| image.names.clear());
+    }
     let unnamed = images.iter().filter(|image| image.names.is_empty()).count();
     if let Some(name) = &naming.name {
         let is_single = images.len() == 1;

@@ -138,6 +138,9 @@ impl Streams {
                 images::load(&self.images, receive, &Naming::default(), send).await
             }
             StreamRequest::LoadNamed { name, file } => {
+                // The user of one group must not replace the images of others.
+                let is_exclusive =
+                    name.as_deref().and_then(bramble_core::model::project_of_image).is_some();
                 let name = match name.map(|name| name.parse()).transpose() {
                     Ok(name) => name,
                     Err(error) => {
@@ -147,8 +150,11 @@ impl Streams {
                         );
                     }
                 };
-                let naming =
-                    Naming { name, file: file.as_deref().and_then(Naming::from_file_name) };
+                let naming = Naming {
+                    name,
+                    is_exclusive,
+                    file: file.as_deref().and_then(Naming::from_file_name),
+                };
                 write_frame(send, &StreamReply::Ready).await?;
                 images::load(&self.images, receive, &naming, send).await
             }

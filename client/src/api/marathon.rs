@@ -31,6 +31,7 @@ pub struct App {
     pub port_definitions: Vec<PortDefinition>,
     pub health_checks: Vec<IgnoredAny>,
     pub labels: BTreeMap<String, String>,
+    pub constraints: Vec<IgnoredAny>,
     pub dependencies: Vec<String>,
     pub networks: Vec<Network>,
     pub version: String,

@@ -26,7 +26,7 @@ impl<T: DeserializeOwned> ApiResponse<T> {
     }
 
     /// Creates a response in which null values and an empty body count as absent.
-    pub(super) fn lenient(headers: HeaderMap, json: Value) -> Self
+    pub(crate) fn lenient(headers: HeaderMap, json: Value) -> Self
     where
         T: Default,
     {

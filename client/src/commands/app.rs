@@ -26,13 +26,13 @@ pub enum AppCommand {
     Outdated(deployment::updates::OutdatedArgs),
     /// Update apps to the current image of their tag
     ///
-    /// Takes snapshots of replicated volumes, and updates one app at a time. An image that does not
-    /// become healthy is rolled back, unless the app has writable volumes.
+    /// Takes snapshots of replicated volumes, and updates apps in the order of their dependencies. An image
+    /// that does not become healthy is rolled back, unless the app has writable volumes.
     #[command(
         after_help = "Examples:\n  bramble app update shop\n  bramble app update shop/db --rollback"
     )]
     Update(deployment::updates::UpdateArgs),
-    /// Roll back an app to an earlier version
+    /// Roll back an app or a project to an earlier version
     Rollback(deployment::rollback::RollbackArgs),
     /// List an app's versions
     Versions(workloads::versions::VersionsArgs),

@@ -6,7 +6,9 @@ use crate::commands::args::GlobalArgs;
 use crate::commands::args::seconds;
 use crate::output::{self, escape_line, print_json};
 use anyhow::{Result, bail};
-use bramble_core::model::{LABEL_ON_UNHEALTHY, LABEL_READY_WHEN, LABEL_RESTART};
+use bramble_core::model::{
+    ExitReason, LABEL_LIFECYCLE, LABEL_ON_UNHEALTHY, LABEL_READY_WHEN, LABEL_RESTART,
+};
 use bramble_protocol::native::{DeploymentView, ObstacleView, RollbackView, RolloutView};
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
@@ -51,8 +53,10 @@ pub enum Until {
     Settled,
     /// Healthy, or else running.
     Healthy,
-    /// Running.
+    /// Running, or has run.
     Started,
+    /// Whatever their dependents wait for.
+    Depended,
 }
 
 impl WaitArgs {
@@ -122,6 +126,7 @@ pub(crate) async fn wait_for_deployment(
     let started = Instant::now();
     let is_rollback = |rollback: &&RollbackView| rollback.deployment_id == deployment;
     let mut unschedulable_since: Option<Instant> = None;
+    let mut exited = std::collections::BTreeSet::new();
     let mut finished_since: Option<Instant> = None;
     // Drawn only if standard error is a terminal, and cleared when it is dropped.
     let spinner = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
@@ -145,39 +150,49 @@ pub(crate) async fn wait_for_deployment(
         let statuses = futures_util::stream::iter(apps)
             .map(|app| fetch_app(client, app))
             .buffered(CONCURRENT_REQUESTS_MAX);
-        for (app, status) in apps.iter().zip(statuses.collect::<Vec<_>>().await) {
-            let Some(status) = status? else { continue };
-            if let Some(cause) =
-                unhealthy_cause(&status).filter(|_| until != Until::Started || is_awaited(&status))
-            {
+        let statuses: Vec<Option<App>> =
+            statuses.collect::<Vec<_>>().await.into_iter().collect::<Result<_>>()?;
+        for (app, status) in apps.iter().zip(&statuses) {
+            let Some(status) = status else { continue };
+            let only_starts = needs_only_start(status, &statuses, until);
+            if let Some(cause) = unhealthy_cause(status).filter(|_| !only_starts) {
                 bail!("{app} is unhealthy: {cause}");
             }
-            let shortfall = match missing(&status, app) {
-                Some(_) if is_completed(client, &status).await? => None,
+            let shortfall = match missing(status, app) {
+                Some(_) if is_completed(client, status).await? => None,
                 shortfall => shortfall,
             };
             // If nothing changed, earlier failures of the current version count too.
             let since =
                 if finished && shortfall.is_some() { status.version.as_str() } else { version };
-            if let Some(failure) = new_failure(&status, since) {
+            if let Some(failure) = new_failure(status, since) {
+                if only_starts
+                    && status.labels.contains_key(LABEL_LIFECYCLE)
+                    && has_run(client, &status.id).await
+                {
+                    if exited.insert(app) {
+                        output::note!("warning: {app} has exited: {}", failure.message);
+                    }
+                    continue;
+                }
                 let agent = client.call(op::GetAgent::new(&failure.slave_id)).await.ok();
                 let node = agent
                     .and_then(|agent| agent.parse().ok())
                     .map_or(failure.host.clone(), |agent| agent.name);
                 bail!("{app}: a task failed on {node}: {}", failure.message);
             }
-            if just_finished && is_superseded(&status, version) {
+            if just_finished && is_superseded(status, version) {
                 bail!("{app}: the deployment was rolled back or superseded");
             }
-            settling |= until == Until::Settled && has_new_unchecked_tasks(&status, version);
-            have_started &=
-                has_started(&status) || (shortfall.is_none() && status.deployments.is_empty());
+            settling |= until == Until::Settled && has_new_unchecked_tasks(status, version);
+            have_started &= (has_started(status) && (only_starts || until == Until::Started))
+                || (shortfall.is_none() && status.deployments.is_empty());
             reasons.extend(shortfall);
         }
         let is_running = finished && reasons.is_empty();
         let settled = |at: Instant| !settling || at.elapsed().as_millis() >= SETTLE_MS;
         if (is_running && finished_since.is_some_and(settled))
-            || (until == Until::Started && have_started)
+            || (matches!(until, Until::Started | Until::Depended) && have_started)
         {
             return Ok(());
         }
@@ -213,9 +228,33 @@ pub(crate) fn is_current(app: &App, task: &Task) -> bool {
     timestamp::parse(&task.version) >= timestamp::parse(&app.version_info.last_config_change_at)
 }
 
-/// Returns whether the deployment cannot continue until the app is healthy.
-fn is_awaited(app: &App) -> bool {
-    !app.deployments.is_empty() && !app.labels.contains_key(LABEL_READY_WHEN)
+/// Returns whether nothing waits for an app's health or success.
+fn needs_only_start(app: &App, all: &[Option<App>], until: Until) -> bool {
+    let is_awaited = !app.deployments.is_empty()
+        && all.iter().flatten().any(|other| other.dependencies.contains(&app.id));
+    let start_suffices =
+        app.labels.get(LABEL_READY_WHEN).is_some_and(|condition| condition == "started");
+    match until {
+        Until::Started => start_suffices || !is_awaited,
+        Until::Depended => start_suffices,
+        Until::Settled | Until::Healthy => false,
+    }
+}
+
+/// Returns whether an app's last task failed after its program had started.
+async fn has_run(client: &Client, id: &str) -> bool {
+    let exits = client
+        .call(op::ListExitedTasks::new())
+        .await
+        .ok()
+        .and_then(|response| response.parse().ok());
+    let last = exits.into_iter().flatten().rfind(|exit| exit.app == id);
+    last.is_some_and(|exit| {
+        matches!(
+            exit.reason,
+            Some(ExitReason::Exited | ExitReason::Signaled | ExitReason::OutOfMemory)
+        )
+    })
 }
 
 /// Returns why a task is unhealthy, if nothing is going to replace it.

@@ -1,6 +1,7 @@
 //! The grammar of the command line: `bramble NOUN VERB`, with Docker's shortcuts for everyday commands.
 
 pub mod completion;
+mod docker_compose;
 pub mod spellings;
 
 use crate::help;
@@ -29,5 +30,12 @@ pub fn parse(root: fn() -> Command) -> ArgMatches {
     let root = root();
     let arguments =
         spellings::to_current(&root, std::env::args_os().collect(), stdin().is_terminal());
-    help::with_groups(spellings::with_suggestions(root)).get_matches_from(arguments)
+    let root = root.mut_subcommands(|command| {
+        if command.get_name() == "compose" { docker_compose::extend(command) } else { command }
+    });
+    let matches = help::with_groups(spellings::with_suggestions(root)).get_matches_from(arguments);
+    if let Some(message) = docker_compose::refusal(&matches) {
+        clap::Error::raw(clap::error::ErrorKind::UnknownArgument, message).exit();
+    }
+    matches
 }

@@ -119,6 +119,8 @@ pub(crate) struct AppDraft {
     pub published: Vec<Port>,
     /// Ports that only other containers use.
     pub exposed: Vec<Port>,
+    /// The port for routes that name none, if the image or an earlier deployment tells.
+    pub image_port: Option<u16>,
     pub port_mappings: Vec<PortMapping>,
     pub cpus: Size<f64>,
     pub mem: Size<u64>,
@@ -144,6 +146,7 @@ pub(crate) struct Lifecycle {
     /// The location of the setting that keeps a container from restarting after it has succeeded.
     pub finishes: Option<String>,
     pub always_restarts: bool,
+    pub never_restarts: bool,
     /// The location of `mode: global`.
     pub global: Option<String>,
     /// The `depends_on` conditions, by the id of each dependency.

@@ -117,6 +117,7 @@ impl AppDraft {
             "pull" => self.pull = value == "always",
             "restart" if value == "no" || value.starts_with("on-failure") => {
                 self.lifecycle.finishes = Some(format!("{location} {value}"));
+                self.lifecycle.never_restarts = value == "no";
             }
             "restart" => self.lifecycle.always_restarts = true,
             _ => self.apply_flag(name, flag(value).ok_or_else(|| invalid("true or false"))?),

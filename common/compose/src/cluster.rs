@@ -1,6 +1,10 @@
 //! The facts about a cluster that a translation depends on.
 
-use bramble_core::model::{LABEL_AUTOSCALE_IDLE, LABEL_SERVICE, Permission};
+use bramble_core::model::{
+    LABEL_AUTOSCALE_IDLE, LABEL_SERVICE, PROVIDER_BIND, PROVIDER_NAMED, Permission, ProjectSpec,
+    is_time_zone_path,
+};
+use bramble_protocol::native::{LocalFiles, Projects, ResolvedImage};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,29 +30,38 @@ pub struct Cluster {
     pub removes_orphans: bool,
     /// The permissions that the nodes have. `None` unless it is known for all of them.
     pub permissions: Option<BTreeSet<Permission>>,
+    pub nodes: Vec<NodeFacts>,
+    /// The names of the nodes on which each app has tasks.
+    pub task_nodes: BTreeMap<String, BTreeSet<String>>,
+    pub projects: Projects,
+    /// The images that the caller has looked up.
+    pub images: BTreeMap<String, ResolvedImage>,
+    /// The problems that the caller's test of the tunnels has found.
+    pub tunnel_test: Option<Vec<String>>,
 }
 
-/// The data in the cluster, and the files on the client.
+#[derive(Clone, Debug, Default)]
+pub struct NodeFacts {
+    pub name: String,
+    /// Whether the node takes new tasks of any app.
+    pub is_available: bool,
+    pub allows_host_paths: bool,
+}
+
+/// The data in the cluster, and the files of the project.
 #[derive(Clone, Debug, Default)]
 pub struct Storage {
     pub volumes: Vec<ExistingVolume>,
-    /// The paths that exist on the client. `None` if the caller cannot upload files.
-    pub paths: Option<BTreeMap<String, PathKind>>,
-    /// The absolute mount sources that refer to the client, with their project-relative paths.
-    pub relative_sources: BTreeMap<String, String>,
     /// Set if the caller cannot create volumes, so existing persistent volumes stay in use.
     pub keeps_persistent_volumes: bool,
-    /// The user ID, group ID and mode of the files of secrets.
-    pub file_access: BTreeMap<String, (u64, u64, u32)>,
-    /// Set if local paths are bound instead of copied.
-    pub binding: Option<Binding>,
+    pub local: LocalFiles,
+    /// The files of a stored source. With them, `local` describes an earlier deployment, and nothing can be sent.
+    pub stored: Option<BTreeMap<String, String>>,
 }
 
-/// The node on which the client runs, and the absolute form there of each local path.
-#[derive(Clone, Debug, Default)]
-pub struct Binding {
-    pub node: String,
-    pub paths: BTreeMap<String, String>,
+/// Returns the key of a file in a stored source.
+pub fn source_path(path: &str) -> &str {
+    path.trim_start_matches("./").trim_end_matches('/')
 }
 
 #[derive(Clone, Debug, Default)]
@@ -60,6 +73,11 @@ pub struct ExistingVolume {
     pub app: Option<String>,
     /// The node and the state, for users who must choose between volumes.
     pub description: String,
+    pub node: Option<String>,
+    /// The path of the group that owns the volume.
+    pub scope: String,
+    pub users: Vec<String>,
+    pub copies_local_path: bool,
 }
 
 /// The purpose for which a project refers to a path.
@@ -70,13 +88,25 @@ pub enum PathUse {
     Secret,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PathKind {
-    File,
-    Directory,
-}
-
 impl Cluster {
+    pub(crate) fn volumes(&self) -> impl Iterator<Item = &ExistingVolume> {
+        self.storage.iter().flat_map(|storage| &storage.volumes)
+    }
+
+    /// Returns the apps of a top-level group, which is named without its slash.
+    pub(crate) fn services<'a>(&'a self, group: &'a str) -> impl Iterator<Item = DeployedApp<'a>> {
+        self.deployed().filter(move |app| app.group_and_name().0.get(1..) == Some(group))
+    }
+
+    pub fn record(&self, group: &str) -> Option<&ProjectSpec> {
+        self.projects.projects.get(group).map(|project| &project.spec)
+    }
+
+    /// Returns the paths that the services of a group bind.
+    pub fn bound_paths<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a str> {
+        self.services(group).flat_map(DeployedApp::bound_paths)
+    }
+
     pub(crate) fn deployed(&self) -> impl Iterator<Item = DeployedApp<'_>> {
         self.apps.iter().map(DeployedApp)
     }
@@ -116,6 +146,88 @@ impl<'a> DeployedApp<'a> {
 
     fn list(self, pointer: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
         self.0.pointer(pointer).and_then(Value::as_array).into_iter().flatten()
+    }
+
+    pub(crate) fn label(self, name: &str) -> Option<&'a str> {
+        self.0["labels"][name].as_str()
+    }
+
+    pub(crate) fn image(self) -> &'a str {
+        self.0["container"]["docker"]["image"].as_str().unwrap_or_default()
+    }
+
+    pub(crate) fn instances(self) -> Option<u64> {
+        self.0["instances"].as_u64()
+    }
+
+    pub(crate) fn dependencies(self) -> impl Iterator<Item = &'a str> {
+        self.list("/dependencies").filter_map(Value::as_str)
+    }
+
+    pub(crate) fn has_constraints(self) -> bool {
+        self.list("/constraints").next().is_some()
+    }
+
+    /// Returns whether the tasks bring registry credentials of their own.
+    pub(crate) fn has_pull_credentials(self) -> bool {
+        self.0["container"]["docker"]["pullConfig"].is_object()
+            || self.list("/fetch").chain(self.list("/uris")).next().is_some()
+    }
+
+    pub(crate) fn uses_secret(self, name: &str) -> bool {
+        self.0["secrets"]
+            .as_object()
+            .is_some_and(|all| all.values().any(|secret| secret["source"] == name))
+    }
+
+    pub(crate) fn has_persistent_volumes(self) -> bool {
+        self.list("/container/volumes").any(|mount| mount["persistent"].is_object())
+    }
+
+    /// Returns the name of each external volume of a provider, and whether it is writable.
+    fn external(self, provider: &'static str) -> impl Iterator<Item = (&'a str, bool)> {
+        let mounts = self.list("/container/volumes");
+        let own = mounts.filter(move |mount| {
+            mount["external"]["provider"].as_str().unwrap_or(PROVIDER_NAMED) == provider
+        });
+        own.filter_map(|mount| Some((mount["external"]["name"].as_str()?, mount["mode"] != "RO")))
+    }
+
+    pub(crate) fn mounts_volume(self, name: &str) -> bool {
+        self.external(PROVIDER_NAMED).any(|(own, _)| own == name)
+    }
+
+    pub(crate) fn written_volumes(self) -> impl Iterator<Item = &'a str> {
+        self.external(PROVIDER_NAMED).filter_map(|(name, is_writable)| is_writable.then_some(name))
+    }
+
+    pub(crate) fn bound_paths(self) -> impl Iterator<Item = &'a str> {
+        self.external(PROVIDER_BIND).map(|(path, _)| path)
+    }
+
+    fn parameters(self, key: &'static str) -> impl Iterator<Item = &'a str> {
+        let parameters = self
+            .list("/container/docker/parameters")
+            .filter(move |parameter| parameter["key"] == key);
+        parameters.filter_map(|parameter| parameter["value"].as_str())
+    }
+
+    /// Returns the paths and devices that the app takes from its host.
+    pub(crate) fn host_paths(self) -> impl Iterator<Item = &'a str> {
+        let paths = self.list("/container/volumes").filter_map(|mount| mount["hostPath"].as_str());
+        paths
+            .filter(|path| path.starts_with('/') && !is_time_zone_path(path))
+            .chain(self.parameters("device"))
+    }
+
+    /// Returns everything for which it matters on which host the app runs.
+    pub(crate) fn host_uses(self) -> impl Iterator<Item = &'a str> {
+        let network = self
+            .list("/networks")
+            .any(|network| network["mode"] == "host")
+            .then_some("the network");
+        let gateways = self.parameters("add-host").filter(|entry| entry.ends_with("host-gateway"));
+        self.host_paths().chain(self.bound_paths()).chain(network).chain(gateways)
     }
 
     /// Returns the names of the networks in `networks`.

@@ -7,6 +7,7 @@ use crate::mount::Mount;
 use crate::yaml::{Node, text};
 use bramble_core::model::ReplicationOptions;
 use bramble_core::units::parse_size;
+use bramble_protocol::secret::SECRET_BYTES_MAX;
 use std::collections::BTreeMap;
 
 /// The keys of a volume's `x-bramble`.
@@ -25,6 +26,34 @@ pub enum Source {
     /// Relative to the project directory, unless it is absolute.
     Path(String),
     Text(String),
+}
+
+impl Source {
+    /// Returns the key under which the image with these files is recorded.
+    pub fn key(&self) -> String {
+        match self {
+            Source::Path(path) => path.clone(),
+            Source::Text(text) => format!("content:{text}"),
+        }
+    }
+}
+
+impl SecretUpload {
+    /// Returns the secret's value, given the bytes of its source.
+    ///
+    /// # Errors
+    /// The value is empty or too large.
+    pub fn value(&self, mut bytes: Vec<u8>) -> Result<Vec<u8>, TranslateError> {
+        while self.is_variable && matches!(bytes.last(), Some(b'\n' | b'\r')) {
+            bytes.pop();
+        }
+        if (1..=SECRET_BYTES_MAX).contains(&bytes.len()) {
+            return Ok(bytes);
+        }
+        let problem =
+            format!("the value has {} bytes, but must have 1 to {SECRET_BYTES_MAX}", bytes.len());
+        Err(TranslateError::at(&format!("secret {}", self.name), problem))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

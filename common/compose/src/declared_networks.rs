@@ -126,7 +126,7 @@ impl<'a> ProjectNetworks<'a> {
 /// Returns the project's name as Docker normalizes it. If that could be the name of a project in
 /// another group, as `ab` is for `a.b`, returns the group's name instead.
 pub(crate) fn name_prefix(project: &str) -> String {
-    let (name, group) = (ids::project_name(project), ids::part(project));
+    let (name, group) = (bramble_core::model::docker_project_name(project), ids::part(project));
     if !name.is_empty() && ids::part(&name) == group { name } else { group }
 }
 

@@ -36,6 +36,7 @@ impl AppDraft {
         let condition = value.get("restart_policy").and_then(|policy| policy.get("condition"));
         match condition.and_then(Node::text) {
             Some(condition @ ("none" | "on-failure")) => {
+                self.lifecycle.never_restarts = condition == "none";
                 self.lifecycle.finishes = Some(format!("{location}.restart_policy {condition}"));
             }
             _ => self.lifecycle.always_restarts |= value.get("restart_policy").is_some(),

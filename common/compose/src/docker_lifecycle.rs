@@ -87,14 +87,14 @@ fn secret_files(draft: &AppDraft, cluster: &Cluster) -> Vec<String> {
     let entry = |(path, _): (&String, _)| {
         let SecretFile { source, uid, gid, mode } =
             draft.secret_files.get(path).cloned().unwrap_or_default();
-        let local =
-            source.and_then(|source| cluster.storage.as_ref()?.file_access.get(&source).copied());
-        let default = local.unwrap_or((0, 0, SECRET_MODE));
+        let local = source
+            .and_then(|source| cluster.storage.as_ref()?.local.file_access.get(&source).copied());
+        let [local_uid, local_gid, local_mode] = local.unwrap_or([0, 0, SECRET_MODE]);
         format!(
             "{path}={}:{}:{:04o}",
-            uid.unwrap_or(default.0),
-            gid.unwrap_or(default.1),
-            mode.unwrap_or(default.2) & 0o777
+            uid.unwrap_or(local_uid.into()),
+            gid.unwrap_or(local_gid.into()),
+            mode.unwrap_or(local_mode) & 0o777
         )
     };
     mounted.map(entry).collect()

@@ -34,6 +34,10 @@ pub(crate) fn apply(draft: &mut AppDraft, cluster: &Cluster) {
                  logs, add the label {LABEL_DOCKER_SOCKET}=true"
             ));
         } else if choice != Some(false) {
+            if crate::ids::of_image(&draft.image) == "nginx-proxy" {
+                draft.notes.add(format!("{name} finds no containers, because the Docker socket hides their environment. Remove it: \
+                     bramble then routes VIRTUAL_HOST itself"));
+            }
             let (provider, volume) = (PROVIDER_DOCKER_SOCKET.into(), "cluster".into());
             draft.volumes.insert(
                 target,

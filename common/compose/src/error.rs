@@ -26,6 +26,75 @@ pub enum TranslateError {
     /// An option or a key, such as `services.web.ports`.
     #[error("{place}: {problem}")]
     At { place: String, problem: String },
+    /// An error in a file, or in one that a key refers to.
+    #[error("{place}: {error}")]
+    Within { place: String, error: Box<TranslateError> },
+    /// The input is valid, but it is not safe to deploy.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum Refusal {
+    #[error("no such service: {0}")]
+    UnknownService(String),
+    #[error(
+        "the group /{group} belongs to the project {owner}. Choose another with --project-name"
+    )]
+    ForeignGroup { group: String, owner: String },
+    #[error(
+        "/{group} has different services than this file and may be another project. To update it, add \
+         `--project-name {group}`; to deploy separately, add `--project-name {other}`"
+    )]
+    OtherServices { group: String, other: String },
+    #[error(
+        "/{group} has volume data and was deployed from {directory}, so it may be another project. To update it, \
+         add `--project-name {group}`; to deploy separately, set `name` in the file"
+    )]
+    OtherDirectory { group: String, directory: String },
+    #[error("--remove-orphans applies to the whole project: name no service")]
+    PartialRemoval,
+    #[error(
+        "--remove-orphans would also remove {inactive}, whose profile is not active. Add its --profile, or run \
+         `bramble rm {orphan}`"
+    )]
+    InactiveRemoval { inactive: String, orphan: String },
+    #[error(
+        "{app} would write to the volume {volume} while {other}, which is not in the file, still does. If you \
+         renamed the service, add --remove-orphans. If both are meant to run, add --force"
+    )]
+    OrphanWrites { app: String, volume: String, other: String },
+    #[error(
+        "{app} would write to the volume {volume} while {other} still does. If you renamed the project or moved \
+         the volume, stop {other} first. If both are meant to run, declare the volume as external, or add --force"
+    )]
+    SecondWriter { app: String, volume: String, other: String },
+    #[error(
+        "{app} uses {host_use} of {node}, but its volume is on {owner}. Nothing was changed. Run \
+         `bramble volume move '{volume}' {node}` first"
+    )]
+    DataElsewhere { app: String, host_use: String, node: String, volume: String, owner: String },
+    #[error("the project binds local paths, so it must be deployed as root on {0}")]
+    BoundElsewhere(String),
+    #[error(
+        "the files of the project's local paths are in volumes: {all}. To bind the paths instead, run `bramble \
+         compose down`. Then copy each volume back, as in `bramble volume export {first} | tar -xp -C PATH`, and \
+         delete it with `bramble volume rm`"
+    )]
+    HasCopies { all: String, first: String },
+    #[error(
+        "the project's services write to the paths that would be copied. Run `bramble compose stop` first"
+    )]
+    BindsInUse,
+    #[error("{0} is not in the cluster. Run `bramble compose up -d` in the project's directory")]
+    NeedsDirectory(String),
+    #[error("failed to pull {image}: {error}")]
+    PullFailed { image: String, error: String },
+    #[error(
+        "cannot look up {image}: {error}. Nothing was changed, because the image's volumes are unknown. \
+         Correct the name, load the image, or try again"
+    )]
+    UnknownImage { image: String, error: String },
 }
 
 impl TranslateError {
@@ -36,7 +105,7 @@ impl TranslateError {
     /// Prefixes the message with the file or key that the error concerns, if there is one.
     pub(crate) fn within(self, place: Option<&str>) -> TranslateError {
         match place {
-            Some(place) => TranslateError::at(place, self.to_string()),
+            Some(place) => TranslateError::Within { place: place.into(), error: Box::new(self) },
             None => self,
         }
     }

@@ -23,13 +23,6 @@ pub(crate) fn part(name: &str) -> String {
     }
 }
 
-/// Normalizes a project's name as Docker Compose does.
-pub(crate) fn project_name(name: &str) -> String {
-    let is_allowed = |c: &char| c.is_ascii_alphanumeric() || "_-".contains(*c);
-    let name: String = name.to_ascii_lowercase().chars().filter(is_allowed).collect();
-    name.trim_start_matches(['_', '-']).into()
-}
-
 /// Returns an image's name without its registry, tag and digest, such as `web` for
 /// `ghcr.io/a/web:1`.
 pub(crate) fn of_image(image: &str) -> &str {

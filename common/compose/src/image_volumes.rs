@@ -5,11 +5,11 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The reserved size in MiB, which also tells these volumes from those that an input declares.
-const SIZE: u64 = 1;
+pub const IMAGE_VOLUME_MIB: u64 = 1;
 
 /// Gives each app a persistent volume for every path that its image declares and that it does not mount.
 /// `declared` has the paths by image. An app keeps the volumes that it is `deployed` with.
-pub fn add_image_volumes(
+pub(crate) fn add_image_volumes(
     apps: &mut [Value],
     declared: &BTreeMap<String, Vec<String>>,
     deployed: &[Value],
@@ -19,7 +19,7 @@ pub fn add_image_volumes(
     for app in apps.iter_mut() {
         let earlier = deployed.iter().filter(|other| other["id"] == app["id"]).flat_map(volumes);
         let earlier = earlier
-            .filter(|volume| volume["persistent"]["size"] == SIZE)
+            .filter(|volume| volume["persistent"]["size"] == IMAGE_VOLUME_MIB)
             .filter_map(|volume| path(&volume));
         let of_image =
             app["container"]["docker"]["image"].as_str().and_then(|image| declared.get(image));
@@ -41,11 +41,9 @@ pub fn add_image_volumes(
             paths.remove(mounted.trim_end_matches('/'));
         }
         if !paths.is_empty() {
-            mounts.extend(
-                paths
-                    .iter()
-                    .map(|path| json!({ "containerPath": path, "persistent": { "size": SIZE } })),
-            );
+            mounts.extend(paths.iter().map(
+                |path| json!({ "containerPath": path, "persistent": { "size": IMAGE_VOLUME_MIB } }),
+            ));
             app["container"]["volumes"] = mounts.into();
         }
     }

@@ -4,7 +4,8 @@
 //! effect. Every container then becomes an `AppDraft`. The `run` and `compose` modules populate it
 //! by applying `docker run` options; Compose keys are mapped to the same options. `networks` then
 //! lets the apps reach each other by their Docker names, or `compat` does if they cannot use
-//! networks. `plan` chooses between the two. This crate performs no I/O of its own.
+//! networks. `translate` chooses between the two, and `planner` completes the result.
+//! This crate performs no I/O of its own.
 
 mod amounts;
 mod app;
@@ -21,6 +22,7 @@ mod docker_socket;
 mod entry_points;
 mod error;
 mod extension;
+mod facts;
 mod file;
 mod health;
 mod ids;
@@ -38,7 +40,7 @@ mod notes;
 mod obstacles;
 mod options;
 mod parameters;
-mod plan;
+mod planner;
 mod port_checks;
 mod ports;
 mod published;
@@ -48,8 +50,10 @@ mod run;
 mod service;
 mod shared_network;
 mod storage;
+mod stored;
 mod support;
 mod traefik;
+mod translate;
 mod volumes;
 mod words;
 mod yaml;
@@ -57,15 +61,16 @@ mod yaml_limits;
 mod yaml_repair;
 
 pub use build::Build;
-pub use cluster::{Binding, Cluster, ExistingVolume, PathKind, PathUse, Storage};
+pub use cluster::{Cluster, ExistingVolume, PathUse, Storage, source_path};
 pub use declaration::{SecretUpload, Source};
-pub use error::TranslateError;
-pub use image_volumes::add_image_volumes;
+pub use error::{Refusal, TranslateError};
+pub use facts::Facts;
+pub use image_volumes::IMAGE_VOLUME_MIB;
 pub use load::{Lookup, Project, ReadFile, Sources, parse_env_file};
-pub use local_paths::LocalPaths;
-pub use migration::Migration;
-pub use plan::{Input, Plan, plan};
+pub use planner::{Identity, Naming, Options, Plan, Request, plan};
 pub use storage::{Files, PlannedVolume, Resources};
+pub use stored::{load_stored, position};
+pub use translate::Input;
 
 use app::AppDraft;
 use bramble_core::model::Permission;
@@ -144,8 +149,17 @@ pub fn services(project: &Project, name: &str) -> Result<Vec<Value>, TranslateEr
     Ok(input.translate(Addressing::ServicePorts, &Cluster::default())?.translation.apps)
 }
 
+/// Returns the images that a project builds.
+///
+/// # Errors
+/// As [`services`].
+pub fn builds(project: &Project, name: &str) -> Result<Vec<Build>, TranslateError> {
+    let (drafts, _) = compose::translate(project, name, Addressing::ServicePorts)?;
+    Ok(drafts.into_iter().filter_map(|draft| draft.build).collect())
+}
+
 /// Returns the paths that the services of a project mount, or that its secrets and configs name.
-/// The caller looks them up for [`Storage::paths`].
+/// The caller looks them up for [`Storage::local`].
 ///
 /// # Errors
 /// As [`services`].
@@ -217,7 +231,7 @@ fn finish(
 ) -> Result<Translated, TranslateError> {
     shared_network::resolve(&mut drafts, cluster)?;
     let resources = storage::resolve(&mut drafts, cluster)?;
-    lifecycle::apply(&mut drafts, cluster.storage.is_some(), input.is_project());
+    lifecycle::apply(&mut drafts, cluster, input.is_project());
     drafts.iter_mut().for_each(|draft| docker_socket::apply(draft, cluster));
     let always_pulled = drafts.iter().filter(|draft| draft.pull && cluster.is_current);
     let always_pulled = always_pulled.map(|draft| draft.image.clone()).collect();

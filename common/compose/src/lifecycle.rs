@@ -1,12 +1,13 @@
 //! Translates restart policies, `depends_on` conditions and `mode: global` into labels.
 
 use crate::app::{AppDraft, Lifecycle};
+use crate::cluster::Cluster;
 use crate::notes::Topic;
 use bramble_core::model::{LABEL_GLOBAL, LABEL_READY_WHEN, LABEL_RESTART, ReadyWhen};
 use std::collections::BTreeMap;
 
 /// Sets the labels if the cluster supports them, and adds notes otherwise.
-pub(crate) fn apply(drafts: &mut [AppDraft], is_supported: bool, is_project: bool) {
+pub(crate) fn apply(drafts: &mut [AppDraft], cluster: &Cluster, is_project: bool) {
     let mut conditions: BTreeMap<String, ReadyWhen> = BTreeMap::new();
     for (id, condition) in drafts.iter().flat_map(|draft| draft.lifecycle.conditions.clone()) {
         conditions
@@ -17,7 +18,7 @@ pub(crate) fn apply(drafts: &mut [AppDraft], is_supported: bool, is_project: boo
     for draft in drafts {
         let Lifecycle { finishes, always_restarts, global, .. } = draft.lifecycle.clone();
         let condition = conditions.get(&draft.id()).copied();
-        if !is_supported {
+        if cluster.storage.is_none() {
             let awaited = condition.filter(|condition| *condition == ReadyWhen::Completed);
             let awaited = awaited.map(|_| format!("services.{}", draft.name));
             finishes
@@ -34,8 +35,13 @@ pub(crate) fn apply(drafts: &mut [AppDraft], is_supported: bool, is_project: boo
         }
         // Compose never restarts a service that has no policy.
         let completes = finishes.is_some() || (is_project && !always_restarts);
+        let policy = if draft.lifecycle.never_restarts && cluster.projects.supported {
+            "never"
+        } else {
+            "on-failure"
+        };
         let labels = [
-            completes.then_some((LABEL_RESTART, "on-failure")),
+            completes.then_some((LABEL_RESTART, policy)),
             global.map(|_| (LABEL_GLOBAL, "true")),
             condition
                 .filter(|condition| *condition != ReadyWhen::Healthy)

@@ -1,31 +1,13 @@
 //! The local paths of a project: whether they are bound or copied, and the names of their volumes.
 
 use crate::app::{AppDraft, Volume};
-use crate::declaration::PendingMount;
+use crate::cluster::{Storage, source_path};
+use crate::declaration::{PendingMount, Source};
 use crate::error::TranslateError;
 use crate::load::Project;
 use crate::mount::{Mount, SourceKind};
 use crate::notes::Topic;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LocalPaths {
-    /// The services mount the paths on the node that has them.
-    Bind,
-    /// Each deployment sends the files that have changed.
-    Copy,
-}
-
-impl std::str::FromStr for LocalPaths {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match text {
-            "bind" => Ok(Self::Bind),
-            "copy" => Ok(Self::Copy),
-            _ => Err("expected bind or copy"),
-        }
-    }
-}
+use bramble_core::model::LocalPaths;
 
 impl Project {
     /// Returns the mode that `x-bramble` asks for.
@@ -69,6 +51,51 @@ pub(crate) fn note_nested_paths(drafts: &mut [AppDraft]) {
             }
         }
     }
+}
+
+/// Mounts the files that only a stored source has, as secrets. Returns whether the mount has any.
+pub(crate) fn mount_stored_files(
+    draft: &mut AppDraft,
+    PendingMount { mount, declaration, .. }: &PendingMount,
+    storage: &Storage,
+) -> bool {
+    let Some(files) = &storage.stored else { return false };
+    let path = match &declaration.config {
+        Some(config) if storage.local.sent.contains_key(&config.key()) => return false,
+        Some(Source::Path(path)) => path,
+        Some(content) => {
+            draft.mount_secret(&mount.source, mount.target.clone(), Some(content.clone()));
+            return true;
+        }
+        None if mount.source_kind() == SourceKind::Local => &mount.source,
+        None => return false,
+    };
+    let is_bound = storage.local.binding.iter().any(|binding| binding.paths.contains_key(path));
+    let volume = format!("{}{}", declaration.prefix, local_name(path));
+    let has_volume = storage.volumes.iter().any(|existing| existing.name.as_ref() == Some(&volume));
+    let is_local = is_bound || storage.local.paths.iter().any(|paths| paths.contains_key(path));
+    let mut has_files = false;
+    for (name, text) in files.iter().filter(|_| !is_local) {
+        let Some(below) = name
+            .strip_prefix(source_path(path))
+            .filter(|rest| rest.is_empty() || rest.starts_with('/'))
+        else {
+            continue;
+        };
+        draft.mount_secret(
+            name,
+            format!("{}{below}", mount.target),
+            Some(Source::Text(text.clone())),
+        );
+        if !mount.read_only && declaration.config.is_none() {
+            draft.notes.add(format!(
+                "{name} is mounted read-only, because it is one of the project's stored files"
+            ));
+        }
+        // A directory that can hold other data keeps its volume.
+        has_files |= below.is_empty() || (mount.read_only && !has_volume);
+    }
+    has_files
 }
 
 fn components(path: &str) -> Vec<&str> {

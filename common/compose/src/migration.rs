@@ -18,11 +18,6 @@ pub struct Migration {
 }
 
 impl Migration {
-    /// Returns the apps as they are defined on networks.
-    pub fn apps(&self) -> &[serde_json::Value] {
-        &self.moving.apps
-    }
-
     /// Chooses a translation, given the problems that a test of the tunnels has found.
     ///
     /// # Errors

@@ -180,6 +180,9 @@ impl Topic {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Notes {
     single: Vec<String>,
+    /// The invalid values, and the keys without which a service would not work, each with its problem.
+    pub mistakes: Vec<(String, String)>,
+    pub unknown_keys: Vec<String>,
     lists: BTreeMap<Topic, Vec<String>>,
     /// The ignored settings, by reason.
     ignored: BTreeMap<&'static str, Vec<String>>,

@@ -3,6 +3,7 @@
 
 use crate::app::{AppDraft, EnvValue, PortMapping};
 use crate::cluster::Cluster;
+use crate::cluster::DeployedApp;
 use crate::entry_points::{EntryPoints, Exposure};
 use crate::notes::Topic;
 use crate::ports::exposed;
@@ -20,6 +21,7 @@ struct Route {
     port: Option<u16>,
     restrictions: Restrictions,
     exposure: Exposure,
+    stripped_prefix: Option<String>,
 }
 
 /// Adds marathon-lb labels for the apps' hostnames and their access restrictions.
@@ -31,7 +33,23 @@ pub(crate) fn add_all(drafts: &mut [AppDraft], cluster: &Cluster) {
     let shared = traefik::Labels::shared(
         deployed.chain(drafts.iter().map(|draft| traefik::Labels::of(&draft.labels))),
     );
-    drafts.iter_mut().for_each(|draft| draft.add_routes(&shared, cluster.is_current));
+    for draft in drafts {
+        draft.image_port = image_port(draft, cluster);
+        draft.add_routes(&shared, cluster.is_current);
+    }
+}
+
+/// Returns port 80 if the image exposes it, and otherwise the lowest one, as Traefik does.
+fn image_port(draft: &AppDraft, cluster: &Cluster) -> Option<u16> {
+    match cluster.images.get(&draft.image).filter(|image| !image.ports.is_empty()) {
+        Some(image) => image.ports.iter().copied().min_by_key(|port| (*port != 80, *port)),
+        // A failed lookup must not change the route.
+        None => {
+            let deployed =
+                cluster.app(&draft.id()).filter(|app| DeployedApp(app).image() == draft.image)?;
+            deployed["container"]["portMappings"][0]["containerPort"].as_u64()?.try_into().ok()
+        }
+    }
 }
 
 impl AppDraft {
@@ -132,6 +150,7 @@ impl AppDraft {
                         port: own_port,
                         restrictions,
                         exposure: router.exposure,
+                        stripped_prefix: self.stripped_prefix(labels, router),
                     });
                 }
                 Err(reason) => self.note_unpublished(hosts, &reason),
@@ -146,7 +165,33 @@ impl AppDraft {
         let internal = self.variable_text("NETWORK_ACCESS") == Some("internal");
         let networks = internal.then(|| PRIVATE_NETWORKS.into());
         let restrictions = Restrictions { networks, ..<_>::default() };
-        Some(Route { hosts, paths: Vec::new(), port: None, restrictions, exposure: Exposure::Http })
+        Some(Route {
+            hosts,
+            paths: Vec::new(),
+            port: None,
+            restrictions,
+            exposure: Exposure::Http,
+            stripped_prefix: None,
+        })
+    }
+
+    /// Returns the prefix that a router strips, and notes its middlewares that have no effect.
+    fn stripped_prefix(&mut self, labels: &traefik::Labels, router: &Router<'_>) -> Option<String> {
+        let mut prefix = None;
+        for (setting, value) in labels.middleware_settings(router) {
+            let kind = setting.split('.').next().unwrap_or_default();
+            if setting == "stripprefix.prefixes" && !value.contains(',') && prefix.is_none() {
+                prefix = Some(value.into());
+            } else if traefik::NON_RESTRICTING_MIDDLEWARES.contains(&kind)
+                && kind != "redirectscheme"
+            {
+                self.notes.ignore(
+                    format!("{setting} of the router {}", router.name),
+                    "Only Traefik itself has this middleware.",
+                );
+            }
+        }
+        prefix
     }
 
     fn variable_text(&self, name: &str) -> Option<&str> {
@@ -160,7 +205,10 @@ impl AppDraft {
         self.notes.add(format!("{}: {} is not published: {reason}", self.name, hosts.join(",")));
     }
 
-    fn add_route(&mut self, Route { hosts, paths, port, restrictions, exposure }: Route) {
+    fn add_route(
+        &mut self,
+        Route { hosts, paths, port, restrictions, exposure, stripped_prefix }: Route,
+    ) {
         let port = port.unwrap_or_else(|| self.default_route_port());
         let at = self.route_mapping_index(port);
         let hosts = hosts.join(",");
@@ -175,6 +223,7 @@ impl AppDraft {
         let path = (!paths.is_empty()).then(|| paths.join(" "));
         for (name, value) in [
             ("PATH", path),
+            ("HTTP_BACKEND_PROXYPASS_PATH", stripped_prefix),
             ("AUTH", auth),
             ("BACKEND_NETWORK_ALLOWED_ACL", networks),
             ("FORWARD_AUTH", forward_auth),
@@ -192,14 +241,16 @@ impl AppDraft {
             label.map(|(_, port)| port.as_str()).or(self.variable_text("VIRTUAL_PORT"));
         let mapped = self.port_mappings.first().map(|mapping| mapping.container_port);
         let exposed = self.exposed.first().map(|port| port.container_port);
-        configured.and_then(port_number).or(mapped).or(exposed).unwrap_or_else(|| {
-            self.notes.add(format!(
+        configured.and_then(port_number).or(mapped).or(exposed).or(self.image_port).unwrap_or_else(
+            || {
+                self.notes.add(format!(
                 "{}: no port is known for its hostname, so requests go to container port 80. Use \
                  `expose` to choose another",
                 self.name
             ));
-            80
-        })
+                80
+            },
+        )
     }
 
     /// Returns the index of the mapping that carries a route. On a network, each route gets its

@@ -2,10 +2,12 @@
 //! client must create before it deploys the apps.
 
 use crate::app::{AppDraft, Volume};
-use crate::cluster::{Cluster, ExistingVolume, PathKind, PathUse, Storage};
+use crate::cluster::{Cluster, ExistingVolume, PathUse, Storage, source_path};
 use crate::declaration::{Declaration, PendingMount, SecretUpload, Source};
 use crate::error::TranslateError;
-use crate::local_paths::{local_mounts, local_name, note_nested_paths, pending};
+use crate::local_paths::{
+    local_mounts, local_name, mount_stored_files, note_nested_paths, pending,
+};
 use crate::mount::SourceKind;
 use crate::notes::Topic;
 use crate::volumes::{WRITABLE_EXTENSIONS, known_extension};
@@ -14,6 +16,7 @@ use bramble_core::model::{
     PROVIDER_BIND, PROVIDER_FILES, PROVIDER_NAMED, is_time_zone_path, password_option,
     split_mount_options, volume_name_error,
 };
+use bramble_protocol::native::PathKind;
 use percent_encoding::percent_decode_str;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,6 +39,7 @@ pub struct Resources {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PlannedVolume {
     pub exists: bool,
+    pub is_external: bool,
     /// The keys of `x-bramble`.
     pub settings: BTreeMap<String, String>,
     /// The id of the persistent volume whose data the new volume takes over.
@@ -46,7 +50,7 @@ pub struct PlannedVolume {
     pub local_path: Option<String>,
 }
 
-/// Local files that an app mounts. The client sets the mount's `name` to their image.
+/// Local files that an app mounts. The mount has no `name` until their image is known.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Files {
     pub app: String,
@@ -86,12 +90,14 @@ pub(crate) fn resolve(
     let storage = cluster.storage.as_ref();
     for volume in drafts.iter_mut().flat_map(|draft| draft.volumes.values_mut()) {
         if let (Volume::Pending(pending), Some(storage)) = (volume, storage)
-            && let Some(relative) = storage.relative_sources.get(&pending.mount.source)
+            && let Some(relative) = storage.local.relative_sources.get(&pending.mount.source)
         {
             pending.mount.source.clone_from(relative);
         }
     }
-    if storage.is_some_and(|storage| storage.paths.is_some() && storage.binding.is_none()) {
+    if storage
+        .is_some_and(|storage| storage.local.paths.is_some() && storage.local.binding.is_none())
+    {
         note_nested_paths(drafts);
     }
     let writable = drafts.iter().flat_map(local_mounts).filter(|mount| !mount.read_only);
@@ -106,7 +112,13 @@ pub(crate) fn resolve(
             draft.volumes.remove(&mount.mount.target);
             resolver.mount(draft, &mount)?;
         }
-        for (upload, hint) in std::mem::take(&mut draft.secret_uploads) {
+        for (mut upload, hint) in std::mem::take(&mut draft.secret_uploads) {
+            if let Source::Path(path) = &upload.source
+                && let Some(text) =
+                    storage.and_then(|storage| storage.stored.as_ref()?.get(source_path(path)))
+            {
+                upload.source = Source::Text(text.clone());
+            }
             if resolver.can_upload(&upload.source) {
                 resolver.add_secret(upload)
             } else {
@@ -121,7 +133,7 @@ pub(crate) fn resolve(
             _ => false,
         };
         let is_bound = |volume: &Volume| matches!(volume, Volume::External { provider, .. } if provider == PROVIDER_BIND);
-        if let Some(binding) = storage.and_then(|storage| storage.binding.as_ref())
+        if let Some(binding) = storage.and_then(|storage| storage.local.binding.as_ref())
             && draft.volumes.values().any(is_bound)
         {
             draft.constraints.insert(0, vec!["hostname".into(), "IS".into(), binding.node.clone()]);
@@ -168,11 +180,11 @@ struct Resolver<'a> {
 
 impl Resolver<'_> {
     fn kind_of(&self, path: &str) -> Option<PathKind> {
-        self.storage?.paths.as_ref()?.get(path).copied()
+        self.storage?.local.paths.as_ref()?.get(path).copied()
     }
 
     fn has_files(&self) -> bool {
-        self.storage.is_some_and(|storage| storage.paths.is_some())
+        self.storage.is_some_and(|storage| storage.local.paths.is_some())
     }
 
     fn volumes(&self) -> impl Iterator<Item = &ExistingVolume> {
@@ -223,6 +235,9 @@ impl Resolver<'_> {
     ) -> Result<(), TranslateError> {
         let PendingMount { mount, declaration, location } = pending;
         let source = mount.source.as_str();
+        if self.storage.is_some_and(|storage| mount_stored_files(draft, pending, storage)) {
+            return Ok(());
+        }
         if let Some(config) = &declaration.config {
             if self.can_upload(config) {
                 self.upload(draft, &mount.target, config.clone(), true)
@@ -243,7 +258,7 @@ impl Resolver<'_> {
             return Ok(());
         }
         if let Some(path) =
-            self.storage.and_then(|storage| storage.binding.as_ref()?.paths.get(source))
+            self.storage.and_then(|storage| storage.local.binding.as_ref()?.paths.get(source))
         {
             *self.resources.binds.entry(path.clone()).or_default() |= !mount.read_only;
             let (provider, name) = (PROVIDER_BIND.into(), path.clone());
@@ -331,7 +346,12 @@ impl Resolver<'_> {
     }
 
     fn upload(&mut self, draft: &mut AppDraft, target: &str, source: Source, read_only: bool) {
-        let (provider, name) = (PROVIDER_FILES.into(), String::new());
+        let provider = PROVIDER_FILES.into();
+        let name = self
+            .storage
+            .and_then(|storage| storage.local.sent.get(&source.key()))
+            .cloned()
+            .unwrap_or_default();
         let volume = Volume::External { provider, name, read_only, options: BTreeMap::new() };
         draft.volumes.insert(target.into(), volume);
         self.resources.files.push(Files { app: draft.id(), container_path: target.into(), source });
@@ -376,7 +396,9 @@ impl Resolver<'_> {
             Volume::External { provider, name: name.clone(), read_only: mount.read_only, options };
         draft.volumes.insert(mount.target.clone(), volume);
         let planned = self.resources.volumes.entry(name).or_default();
-        (planned.exists, planned.settings) = (exists, declaration.settings.clone());
+        planned.exists = exists;
+        planned.is_external = declaration.external;
+        planned.settings.clone_from(&declaration.settings);
         planned.local_path =
             (mount.source_kind() != SourceKind::Named).then(|| mount.source.clone());
         Ok(planned)

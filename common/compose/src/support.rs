@@ -25,6 +25,9 @@ const MAPPINGS: [&str; 7] = [
 /// The entry of each key, by path.
 pub(crate) static KEYS: LazyLock<BTreeMap<String, Entry>> = LazyLock::new(read_manual);
 
+/// The unsupported keys without which a service would lack its files or its address.
+const ESSENTIAL: [&str; 2] = ["ipv4_address", "volumes_from"];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Support {
     Implemented,
@@ -105,6 +108,16 @@ fn visit(
         let is_default = matches!(value.text(), Some("false" | "")) || value.value == Value::Null;
         match KEYS.get(&path).map(|entry| (entry.support, entry.details)) {
             _ if has_names => {}
+            Some((Support::Implemented, _)) if path == "services.*.restart" && !is_default => {
+                let policy =
+                    value.text().and_then(|text| text.split(':').next()).unwrap_or_default();
+                if !["no", "always", "on-failure", "unless-stopped"].contains(&policy) {
+                    notes.mistakes.push((
+                        location.clone(),
+                        "expected no, always, on-failure or unless-stopped".into(),
+                    ));
+                }
+            }
             Some((Support::Implemented, _)) => {}
             Some((Support::Rejected, details)) if !is_default => {
                 return Err(TranslateError::at(&location, format!("not supported. {details}")));
@@ -113,11 +126,15 @@ fn visit(
                 if let Some(problem) = crate::restrictions::of_key(&path, &value) {
                     return Err(TranslateError::at(&location, problem));
                 }
+                if ESSENTIAL.contains(&key.as_str()) {
+                    notes.mistakes.push((location.clone(), format!("not supported. {details}")));
+                }
                 notes.ignore(location, details);
                 continue;
             }
             None if !key.starts_with("x-") || key == "x-bramble" => {
                 notes.add(format!("{location}: unknown Compose key: ignored"));
+                notes.unknown_keys.push(location);
                 continue;
             }
             _ => continue,

@@ -7,13 +7,14 @@ mod golden;
 mod loading;
 mod migration;
 mod networks;
+mod planner;
 mod run;
 mod storage;
 mod support;
 
-use crate::{
-    Addressing, Cluster, Input, Plan, Project, Sources, TranslateError, Translation, plan,
-};
+use crate::translate::{Outcome, translate};
+use crate::{Addressing, Cluster, Input, Project, Sources, TranslateError, Translation};
+use bramble_protocol::native::{Binding, LocalFiles, PathKind};
 use serde_json::{Value, json};
 
 /// Translates a Compose file without networks.
@@ -41,9 +42,9 @@ fn cluster() -> Cluster {
 
 /// Plans an input that must not need a test of the tunnels.
 fn planned(input: Input<'_>, cluster: &Cluster) -> Result<Translation, TranslateError> {
-    match plan(input, cluster)? {
-        Plan::Ready(translation) => Ok(translation),
-        Plan::Migration(_) => panic!("the plan needs a test of the tunnels"),
+    match translate(input, cluster)? {
+        Outcome::Ready(translation) => Ok(translation),
+        Outcome::Migration(_) => panic!("the plan needs a test of the tunnels"),
     }
 }
 

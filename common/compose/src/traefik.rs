@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The prefix of the labels of HTTP routers.
 const ROUTERS: &str = "traefik.http.routers.";
 /// Middlewares that modify requests or responses but do not restrict access.
-const NON_RESTRICTING_MIDDLEWARES: [&str; 14] = [
+pub(super) const NON_RESTRICTING_MIDDLEWARES: [&str; 14] = [
     "addprefix",
     "buffering",
     "circuitbreaker",
@@ -125,6 +125,28 @@ impl Labels {
             Ok(Router { name, hosts, paths: arguments(rule, "PathPrefix("), rule, exposure })
         };
         self.router_labels(".rule").map(router).collect()
+    }
+
+    /// Returns the settings of a router's middlewares, including those of chains.
+    pub fn middleware_settings(&self, router: &Router<'_>) -> Vec<(&str, &str)> {
+        let settings = |name: &str| {
+            let prefix = format!(
+                "traefik.http.middlewares.{}.",
+                name.trim_end_matches("@docker").to_lowercase()
+            );
+            Vec::from_iter(
+                self.0
+                    .iter()
+                    .filter_map(|(key, value)| Some((key.strip_prefix(&prefix)?, value.as_str()))),
+            )
+        };
+        let own = list(self.router_setting(router.name, "middlewares").unwrap_or_default())
+            .flat_map(settings);
+        own.flat_map(|setting| match setting {
+            ("chain.middlewares", names) => list(names).flat_map(settings).collect(),
+            other => vec![other],
+        })
+        .collect()
     }
 
     fn is_disabled(&self) -> bool {

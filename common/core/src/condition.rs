@@ -71,6 +71,7 @@ pub fn of_all(state: &State, now: Time) -> Vec<Health<'_>> {
 pub fn phase(state: &State, instance: &Instance, now: Time) -> Phase {
     let Some(task) = &instance.task else {
         return match () {
+            () if instance.has_failed() => Phase::Failed,
             () if instance.completed => Phase::Completed,
             () if !instance.is_waiting() => Phase::Stopped,
             () if state.delay_of(instance).until > now => Phase::Failed,
@@ -125,6 +126,7 @@ fn of_app<'a>(state: &'a State, record: &'a AppRecord, deploying: bool, now: Tim
         Some(Problem::AwaitingPromotion) => Condition::Deploying,
         Some(_) if ready == 0 => Condition::Down,
         Some(_) => Condition::Degraded,
+        None if state.instances_of(&app.id).any(Instance::has_failed) => Condition::Failing,
         None if deploying => Condition::Deploying,
         None if record.scaled_to_zero && app.instances == 0 => Condition::ScaledToZero,
         None if app.instances == 0 => Condition::Suspended,

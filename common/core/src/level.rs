@@ -98,3 +98,6 @@ pub(crate) const TRUSTED_VERSIONS: Feature = Feature(12);
 pub(crate) const RESTORED_SETTINGS: Feature = Feature(12);
 /// The settings of masters, such as ACME and the webhook, can be set for the whole cluster.
 pub const MASTER_SETTINGS: Feature = Feature(12);
+/// Compose projects have records, the leader watches image updates, and a service that only awaits its health
+/// does not lock out the next change.
+pub const PROJECTS: Feature = Feature(12);

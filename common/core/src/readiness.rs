@@ -1,7 +1,7 @@
 //! Determines when a task counts as healthy for deployments and rollbacks.
 
 use crate::level;
-use crate::model::{App, AppId, Instance, ReadyWhen, State, Task, Time};
+use crate::model::{App, AppId, Deployment, Goal, GroupId, Instance, ReadyWhen, State, Task, Time};
 
 /// How long a new instance without checks must run before it counts as healthy. Most broken apps
 /// exit within their first few seconds.
@@ -27,12 +27,41 @@ impl State {
         task.started_at.map(|at| at.plus_ms(after_ms))
     }
 
+    /// Returns whether a deployment has replaced the containers of services, and only waits for their health.
+    /// In Docker, that never blocks the next command.
+    pub(crate) fn only_awaits_health(&self, deployment: &Deployment) -> bool {
+        let affected = deployment.affected();
+        let group = |id: &AppId| GroupId::parent_of(id.as_str());
+        // The next change may be that of a user who has no permission for other groups.
+        let is_one_project =
+            affected.iter().all(|id| group(id) == affected.first().and_then(group));
+        let is_service = |id: &AppId| {
+            self.apps.get(id).is_some_and(|record| record.app.policy().has_docker_lifecycle())
+        };
+        let instances = || {
+            deployment.current_actions().iter().flat_map(|action| self.instances_of(&action.app_id))
+        };
+        let is_failing = |instance: &Instance| {
+            instance.has_failed()
+                || self.delay_of(instance).until > self.now
+                || instance.task.as_ref().is_some_and(|task| task.healthy == Some(false))
+        };
+        let is_last_step = deployment.current_step as usize + 1 >= deployment.plan.steps.len();
+        self.supports(level::PROJECTS)
+            && deployment.rollouts.is_empty()
+            && is_one_project
+            && affected.iter().all(is_service)
+            && instances()
+                .all(|instance| instance.goal != Goal::Running || self.is_current(instance))
+            && (is_last_step || instances().any(is_failing))
+    }
+
     /// Returns whether any task of an app's current configuration counts as healthy.
     pub(crate) fn has_healthy_task(&self, app_id: &AppId) -> bool {
         let Some(record) = self.apps.get(app_id) else { return false };
         let is_healthy = |instance: &Instance| {
             let Some(task) = &instance.task else {
-                return instance.completed && record.is_current(instance.version);
+                return instance.has_succeeded() && record.is_current(instance.version);
             };
             record.is_current(instance.assigned_version())
                 && record.app.is_ready(task)

@@ -38,7 +38,9 @@ pub fn public_labels<'a>(
     let redact =
         |value: &str| if contains_credential(value) { REDACTED } else { value }.to_string();
     labels
-        .filter(|(name, _)| !is_hidden(name))
+        .filter(|(name, value)| {
+            !is_hidden(name) || (is_placeholder(value) && !is_caddy_label(name))
+        })
         .map(|(name, value)| (name.clone(), redact(value)))
         .collect()
 }
@@ -52,6 +54,12 @@ pub(crate) fn hides_caddy_routes(name: &str, value: &str) -> bool {
 /// The labels of caddy-docker-proxy start with `caddy`, or with `caddy_1` and so on.
 fn is_caddy_label(name: &str) -> bool {
     name.split(['.', '_']).next() == Some("caddy")
+}
+
+/// Homepage replaces such a value with one of its own variables.
+fn is_placeholder(value: &str) -> bool {
+    let name = value.strip_prefix("{{HOMEPAGE_").and_then(|rest| rest.strip_suffix("}}"));
+    name.is_some_and(|name| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_'))
 }
 
 fn names_credential(name: &str) -> bool {

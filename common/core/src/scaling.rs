@@ -230,9 +230,12 @@ pub fn was_autoscaled(record: &AppRecord) -> bool {
 }
 
 /// Returns whether any change supersedes a deployment without force, which is true of autoscaling
-/// deployments.
+/// deployments, and of those that only wait for the health of services.
 pub fn is_preemptible(state: &State, id: &DeploymentId) -> bool {
     let Some(deployment) = state.deployments.get(id) else { return false };
+    if state.only_awaits_health(deployment) {
+        return true;
+    }
     let is_autoscaled =
         |record: &AppRecord| record.app.version == deployment.version && was_autoscaled(record);
     state.supports(level::JOBS)

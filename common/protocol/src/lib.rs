@@ -56,6 +56,7 @@ pub fn is_cluster_secret(name: &str) -> bool {
     [HTTPS_CA_SECRET, FIRST_USER_CODE, ACME_ACCOUNT, ACME_DNS, ACME_ORDERS].contains(&name)
         || name.starts_with(backup::SECRETS_PREFIX)
         || name.starts_with(settings::SECRETS_PREFIX)
+        || bramble_core::model::is_contents_secret(name)
 }
 
 /// Returns the name of the secret that holds a host's ACME certificate.

@@ -11,10 +11,11 @@ use super::login::{self, Login};
 use super::network_permissions::denied_network;
 use bramble_core::command::{AppChange, Command, GroupChange, KvCommand, UserChange, VolumeChange};
 use bramble_core::kv::task_space;
-use bramble_core::model::FILES_REPOSITORY;
+use bramble_core::model::project_of_image;
 use bramble_core::model::{
     App, AppId, BACKUP_JOB, DeploymentId, ExternalSource, GroupId, InstanceId, JobName,
-    LABEL_REPLICATION, Permissions, Role, SpaceId, State, TaskId, VolumeId, role_at,
+    LABEL_REPLICATION, Permissions, Role, SpaceId, State, TaskId, VolumeId, is_contents_secret,
+    role_at,
 };
 use bramble_protocol::is_cluster_secret;
 use bramble_protocol::operations::Requirement;
@@ -334,6 +335,9 @@ fn target_path(target: &RouteMatch) -> String {
     if path_contains(&["{app+}", "{pod+}", "{group*}", "{secret+}"]) {
         return format!("/{text}");
     }
+    if path_contains(&["{project}"]) {
+        return format!("/{}", bramble_compose::project_id(text));
+    }
     if path_contains(&["{job}"]) {
         return JobName::new(text).path().to_string();
     }
@@ -363,7 +367,7 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
             let apps = changes.iter().flat_map(|change| paths_of_change(state, change));
             apps.chain(cancelled_deployment_apps(state, changes, *force)).collect()
         }
-        Command::ChangeGroup { groups, apps, force, .. } => {
+        Command::ChangeGroup { groups, apps, force, project, .. } => {
             let changed = groups.iter().filter_map(|change| match change {
                 // The unchanged parents of the target group need no permission.
                 GroupChange::Put { id, dependencies } => {
@@ -374,9 +378,17 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
                 GroupChange::Create { id, .. } | GroupChange::Remove(id) => Some(id.to_string()),
             });
             let apps_of = apps.iter().flat_map(|change| paths_of_change(state, change));
-            changed.chain(apps_of).chain(cancelled_deployment_apps(state, apps, *force)).collect()
+            let secrets = project.iter().flat_map(|commit| commit.secrets.keys());
+            let secrets = secrets.filter(|name| !is_contents_secret(name)).cloned();
+            changed
+                .chain(apps_of)
+                .chain(secrets)
+                .chain(cancelled_deployment_apps(state, apps, *force))
+                .collect()
         }
-        Command::EnforceRole { group, .. } => vec![group.to_string()],
+        Command::EnforceRole { group, .. } | Command::ChangeProject { id: group, .. } => {
+            vec![group.to_string()]
+        }
         Command::ResetDelay { app_id }
         | Command::StayStopped { app_id }
         | Command::Scale { app_id, .. } => {
@@ -388,6 +400,10 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
         Command::CancelDeployment { id }
         | Command::Promote { id }
         | Command::RollBack { id, .. } => deployment_paths(id),
+        Command::NameImages { images } => images
+            .keys()
+            .map(|name| format!("/{}", project_of_image(name).unwrap_or_default()))
+            .collect(),
         Command::RemoveSecret { name } => vec![name.clone()],
         Command::PutJob { job, .. } => {
             let existing_secrets = state.jobs.get(&job.name).map(|record| secrets(&record.job.app));
@@ -467,10 +483,10 @@ fn newly_mounted(state: &State, old: Option<&App>, new: &App) -> Vec<String> {
         _ => None,
     });
     let held: Vec<String> = old.into_iter().flat_map(App::images).collect();
-    let files = new.images().filter(|image| !held.contains(image)).filter_map(|image| {
-        let name = image.strip_prefix(FILES_REPOSITORY)?.strip_prefix('/')?;
-        Some(format!("/{}/", name.split(['/', ':', '@']).next()?))
-    });
+    let files = new
+        .images()
+        .filter(|image| !held.contains(image))
+        .filter_map(|image| Some(format!("/{}/", project_of_image(&image)?)));
     scopes.chain(files).collect()
 }
 

@@ -33,7 +33,7 @@ pub(crate) async fn commit(call: &RequestContext, command: Command) -> Result<Co
     commit_for(call, command, false).await
 }
 
-async fn commit_for(
+pub(crate) async fn commit_for(
     call: &RequestContext,
     command: Command,
     single_app: bool,
@@ -161,7 +161,7 @@ pub(crate) async fn roll_back(
     Ok(started(api, rollback_id, &committed))
 }
 
-fn started(api: &Api, id: DeploymentId, committed: &Committed) -> StartedDeployment {
+pub(crate) fn started(api: &Api, id: DeploymentId, committed: &Committed) -> StartedDeployment {
     let version = committed.events.iter().find_map(|event| match event {
         Event::DeploymentStarted { id: started, version, .. } if *started == id => Some(*version),
         _ => None,

@@ -81,6 +81,9 @@ pub(crate) enum ApiError {
     /// A volume's state does not allow the request, or its node could not serve it.
     #[error("{0}")]
     Volume(String),
+    /// A project cannot be deployed as it is now.
+    #[error("{0}")]
+    Project(String),
     #[error("{0}")]
     Retryable(String),
     /// A node's state does not allow a request about its OS.
@@ -276,7 +279,7 @@ impl ApiError {
             | E::PluginUnknown(_)
             | E::NoArtifactStore
             | E::NoRoute => StatusCode::NOT_FOUND,
-            E::Volume(_) | E::Node(_) => StatusCode::CONFLICT,
+            E::Volume(_) | E::Project(_) | E::Node(_) => StatusCode::CONFLICT,
             E::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             E::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
             E::MediaType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
@@ -462,6 +465,7 @@ fn rejection_status(rejection: &Rejection) -> StatusCode {
         | Rejection::UserUnknown(_)
         | Rejection::TokenUnknown { .. }
         | Rejection::NetworkUnknown(_)
+        | Rejection::Project(bramble_core::command::ProjectRejection::Unknown(_))
         | Rejection::NoBackupSchedule
         | Rejection::Volume(bramble_core::command::VolumeRejection::Unknown(_))
         | Rejection::Framework(bramble_core::command::FrameworkRejection::Unknown(_))

@@ -5,14 +5,15 @@ use bramble_core::command::{AppChange, Command};
 use bramble_core::deploy::{ImagePull, image_pulls};
 use bramble_core::level;
 use bramble_core::model::{
-    AgentId, App, AppId, ImageUpdate, ImageUpdates, Snapshot, SnapshotId, State, VolumeFormat,
-    VolumeId, pinned_reference, qualified_name,
+    AgentId, App, AppId, DeploymentId, ImageUpdate, ImageUpdates, Snapshot, SnapshotId, State,
+    UPDATE_ROLLBACK_MS, UpdateWatch, VolumeFormat, VolumeId, pinned_reference, qualified_name,
 };
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::native::{PullPolicy, PullRequest, ResolvedImage};
 use bramble_protocol::volume::VolumeRequest;
 use futures_util::StreamExt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 
@@ -143,11 +144,35 @@ fn likely_holders(state: &State, image: &str, mut agents: Vec<AgentId>) -> Vec<A
     agents
 }
 
+/// Looks up the tags of apps at their registries.
+pub async fn pull(leader: &Leader, apps: &[Arc<App>]) -> Result<(), UpdateError> {
+    let images = BTreeSet::from_iter(apps.iter().flat_map(|app| app.tagged_images()));
+    let request = PullRequest {
+        images: images.into_iter().collect(),
+        policy: PullPolicy::Always,
+        dry_run: false,
+    };
+    let error = resolve_all(leader, request).await?.into_iter().find_map(|image| image.error);
+    error.map_or(Ok(()), |error| Err(UpdateError::Lookup(error)))
+}
+
+/// Returns the watch for a new deployment, with the default settings.
+pub fn new_watch(leader: &Leader) -> UpdateWatch {
+    UpdateWatch {
+        deployment_id: DeploymentId::new(uuid::Uuid::new_v4().to_string()),
+        started_at: leader.store.now(),
+        timeout_ms: UPDATE_ROLLBACK_MS,
+        always_rolls_back: false,
+        outcome: None,
+    }
+}
+
 /// Snapshots the replicated volumes of an app, records the update, and returns the change that starts it.
-/// `updated` is from [`State::updated_app`].
+/// `updated` is the current version with other digests.
 pub async fn prepare(
     leader: &Leader,
     updated: App,
+    watch: Option<&UpdateWatch>,
 ) -> Result<(AppChange, ImageUpdate), UpdateError> {
     let (volumes, earlier) = leader.store.read(|state| {
         let earlier = state.apps.get(&updated.id).and_then(|record| {
@@ -181,6 +206,9 @@ pub async fn prepare(
         previous: updated.version,
         digests: updated.image_digests.clone(),
         snapshots,
+        watch: watch
+            .filter(|_| leader.store.read(|state| state.supports(level::PROJECTS)))
+            .cloned(),
     };
     record(leader, &updated.id, ImageUpdates { last: Some(update.clone()), ..<_>::default() })
         .await?;

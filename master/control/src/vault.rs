@@ -107,13 +107,26 @@ impl Vault {
         }
     }
 
-    async fn put_once(&self, name: &str, value: &Secret) -> Result<(), VaultError> {
+    /// Encrypts a value, bound to its name. Returns the id of the data key and the ciphertext.
+    ///
+    /// # Errors
+    /// Same as [`Vault::put`].
+    pub async fn seal_secret(
+        &self,
+        name: &str,
+        value: &Secret,
+    ) -> Result<(String, Sealed), VaultError> {
         let data_key = self.data_key().await?;
-        let value = data_key
+        let sealed = data_key
             .key
             .seal(&secret_context(&data_key.id, name), value.expose())
             .map_err(VaultError::Seal)?;
-        let command = Command::PutSecret { name: name.into(), key_id: data_key.id, value };
+        Ok((data_key.id, sealed))
+    }
+
+    async fn put_once(&self, name: &str, value: &Secret) -> Result<(), VaultError> {
+        let (key_id, value) = self.seal_secret(name, value).await?;
+        let command = Command::PutSecret { name: name.into(), key_id, value };
         self.propose.propose(command).await?;
         Ok(())
     }

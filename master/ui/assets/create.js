@@ -297,8 +297,14 @@ async function review() {
 }
 
 async function importText() {
-  const [text, project] = [field('@compose'), encodeURIComponent(field('@project').value.trim())];
-  const { value, failure } = await send('POST', `${paths.Translate()}?project=${project}`, text.value, 'text/plain');
+  const text = field('@compose');
+  if (/^["']?(services|include)["']?\s*:/m.test(text.value)) {
+    sessionStorage.setItem('project', JSON.stringify({ name: field('@project').value.trim(), text: text.value }));
+    isDirty = false;
+    return location.assign('/ui/compose');
+  }
+  const query = new URLSearchParams({ project: field('@project').value.trim(), requireImages: 'true' });
+  const { value, failure } = await send('POST', `${paths.Translate()}?${query}`, text.value, 'text/plain');
   showFailure(undefined);
   if (!value) return failure && showError(text, failure.message);
   one('#notes').hidden = !value.notes.length;

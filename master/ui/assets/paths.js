@@ -8,6 +8,8 @@ export const CreateGroup = (/** @type {string} */ group) => `/v2/groups/${encode
 export const CreatePod = () => `/v2/pods`;
 export const PutPod = (/** @type {string} */ pod) => `/v2/pods/${encode(pod)}`;
 export const LoadImage = () => `/v1/bramble/images`;
+export const GetProjectSource = (/** @type {string} */ project) => `/v1/bramble/projects/${encode(project)}/source`;
+export const EditProject = (/** @type {string} */ project) => `/v1/bramble/projects/${encode(project)}/source`;
 export const GetCurrentUser = () => `/v1/bramble/whoami`;
 export const GetDrain = (/** @type {string} */ agent) => `/v1/bramble/agents/${encode(agent)}/drain`;
 export const DrainAgent = (/** @type {string} */ agent) => `/v1/bramble/agents/${encode(agent)}/drain`;

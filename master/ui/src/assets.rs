@@ -22,6 +22,7 @@ const FILES: &[(&str, &str)] = files![
     "create.js",
     "definition.js",
     "placement.js",
+    "project.js",
     "terminal.js",
     "vendor/addon-fit.js",
     "vendor/xterm.css",

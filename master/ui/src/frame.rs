@@ -51,7 +51,7 @@ fn navigation(context: &Context<'_>) -> Markup {
     let (t, request, state) = (context.t, context.request, context.state);
     let section = match request.segments().0 {
         "alerts" => "",
-        "create" | "terminal" => "apps",
+        "compose" | "create" | "terminal" => "apps",
         section => section,
     };
     let item = |path: &str, symbol: &str, label: &str, (tone, count): (&str, usize)| {

@@ -54,7 +54,9 @@ fn route(context: &Context<'_>) -> Option<View> {
         ("", "") => Some(views::overview::view(context)),
         ("alerts", "") => Some(views::alerts::view(context)),
         ("apps", "") => Some(views::apps::view(context)),
-        ("apps", id) => views::app::view(context, &AppId::new(format!("/{id}"))),
+        ("apps", id) => views::app::view(context, &AppId::new(format!("/{id}")))
+            .or_else(|| views::project::view(context, id)),
+        ("compose", name) => views::project_editor::view(context, name),
         ("create", "") => views::editor::view(context),
         ("deployments", "") => Some(views::deployments::view(context)),
         ("jobs", "") => Some(views::jobs::view(context)),

@@ -46,6 +46,8 @@ mod networks;
 mod pod_survival;
 mod pods;
 mod project_networks;
+mod project_record;
+mod project_sequences;
 mod projects;
 mod readiness;
 mod registry;

@@ -169,6 +169,7 @@ networks: {back: {internal: true}}";
 #[e2e]
 fn the_cli_and_the_web_ui_refuse_files_that_cannot_work() {
     let node = Node::start();
+    node.load(&bramble_tests::BusyboxImage::new("app", &["sleep", "1000"]));
     wait_for_networks(&node);
     let api_port = &node.get("/v2/info")["http_config"]["http_port"];
     let external = "services: {a: {image: app, scale: 0}}\n\

@@ -87,7 +87,15 @@ fn commands(cluster: &mut TestCluster, choices: &mut Choices<'_>) -> Vec<Command
             let _ = state_machine::preview(state, &groups, &apps);
             let replaces = choices.flag().then(|| deployment(state, choices));
             let force = choices.flag();
-            Command::ChangeGroup { deployment_id, group, groups, apps, force, replaces }
+            Command::ChangeGroup {
+                deployment_id,
+                group,
+                groups,
+                apps,
+                force,
+                replaces,
+                project: None,
+            }
         }
         5 => Command::EnforceRole { group: group(choices), enforce: choices.flag() },
         6 => {

@@ -15,7 +15,7 @@ const FILE_LINES_MAX: usize = 600;
 
 /// Which of our crates each crate may depend on.
 const IMPORTS: [(&str, &[&str]); 21] = [
-    ("common/compose", &["bramble-core"]),
+    ("common/compose", &["bramble-core", "bramble-protocol"]),
     ("common/storage", &["bramble-core", "bramble-protocol"]),
     ("common/core", &[]),
     ("common/protocol", &["bramble-core"]),

@@ -24,6 +24,11 @@ impl Images {
     ) -> Result<ResolvedImage, ImageError> {
         let resolved = |digest, config: bramble_oci::RunConfig| ResolvedImage {
             digest,
+            ports: config
+                .exposed_ports
+                .keys()
+                .filter_map(|port| port.trim_end_matches("/tcp").parse().ok())
+                .collect(),
             volumes: config.volumes.into_keys().collect(),
             ..<_>::default()
         };

@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
 /// Bytes of output in one frame.
-const OUTPUT_BYTES: usize = 16 * 1024;
+const OUTPUT_BYTES: usize = 64 * 1024;
 /// Maximum number of queued output frames.
 const OUTPUTS_MAX: usize = 8;
 /// Maximum number of queued terminal resizes.

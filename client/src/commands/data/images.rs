@@ -48,6 +48,9 @@ pub struct LoadArgs {
     /// Load onto this agent only (name or ID); other nodes fetch the image from it on demand
     #[arg(long, value_parser = crate::commands::args::name)]
     agent: Option<String>,
+    /// The project to which the name is private.
+    #[arg(skip)]
+    project: Option<String>,
 }
 
 #[derive(Subcommand, Debug)]
@@ -76,7 +79,14 @@ pub enum ImagesCommand {
         force: bool,
     },
     /// Remove images that no app version uses
-    Prune,
+    Prune {
+        /// Accepted for compatibility with Docker; all unused images are removed
+        #[arg(short, long)]
+        all: bool,
+        /// Accepted for compatibility with Docker; there is no question
+        #[arg(short, long)]
+        force: bool,
+    },
 }
 
 async fn load(client: &Client, global: &GlobalArgs, mut args: LoadArgs) -> Result<u8> {
@@ -100,9 +110,13 @@ pub(crate) async fn load_archive(
     client: &Client,
     file: PathBuf,
     name: &str,
+    project: Option<String>,
 ) -> Result<Vec<ImageView>> {
-    load_with_retries(client, &LoadArgs { file, input: None, name: Some(name.into()), agent: None })
-        .await
+    load_with_retries(
+        client,
+        &LoadArgs { file, input: None, name: Some(name.into()), agent: None, project },
+    )
+    .await
 }
 
 async fn load_with_retries(client: &Client, args: &LoadArgs) -> Result<Vec<ImageView>> {
@@ -139,6 +153,10 @@ async fn load_once(client: &Client, args: &LoadArgs) -> Result<Vec<ImageView>> {
         .agent(args.agent.as_deref())
         .name(args.name.as_deref())
         .file(file.as_deref());
+    let load: op::Route = match args.project.as_ref().zip(args.name.as_ref()) {
+        Some((project, name)) => op::LoadProjectImage::new(project).name(name).into(),
+        None => load.into(),
+    };
     let images = upload_image(client, load, body, &bar).await;
     bar.finish_and_clear();
     images
@@ -146,7 +164,7 @@ async fn load_once(client: &Client, args: &LoadArgs) -> Result<Vec<ImageView>> {
 
 pub(crate) async fn upload_image(
     client: &Client,
-    load: op::LoadImage,
+    load: impl Into<op::Route>,
     archive: Body,
     bar: &ProgressBar,
 ) -> Result<Vec<ImageView>> {
@@ -227,7 +245,9 @@ pub async fn run(client: &Client, global: &GlobalArgs, command: ImagesCommand) -
             })
             .await
         }
-        ImagesCommand::Prune => report_removed(global, client.call(op::PruneImages::new()).await?),
+        ImagesCommand::Prune { .. } => {
+            report_removed(global, client.call(op::PruneImages::new()).await?)
+        }
     }
 }
 

@@ -2,55 +2,66 @@
 
 use super::compose_files::{locate, native_path};
 use crate::api::Client;
-use crate::commands::data::images;
+use crate::commands::data::project_files::{ProjectImages, REPOSITORY};
 use crate::output::note;
 use anyhow::{Context, Result, bail};
 use bramble_compose::Build;
 use bramble_core::model::qualified_name;
-use bramble_protocol::native::{ImageView, PlanRequest};
+use bramble_protocol::native::{BuiltImage, ImageView, PlanRequest};
 use bramble_protocol::operations as op;
 use clap::Args;
 use http::StatusCode;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// The supported tools, in order of preference.
 const TOOLS: [&str; 3] = ["docker", "podman", "buildah"];
-/// The label with the digests of a built image. A new image changes it, which restarts the app.
-const LABEL_IMAGE: &str = "com.docker.compose.image";
 
 #[derive(Args, Debug, Default)]
 pub struct BuildArgs {
     /// Build the images of a Compose project even if the cluster has them
     #[arg(long)]
-    build: bool,
+    pub build: bool,
     /// Never build images
     #[arg(long, conflicts_with = "build")]
-    no_build: bool,
+    pub no_build: bool,
 }
 
 /// The images that a project builds, and the options for building them.
 pub struct Builder<'a> {
     pub args: &'a BuildArgs,
     pub directory: &'a Path,
+    pub store: &'a ProjectImages<'a>,
     pub dry_run: bool,
 }
 
 impl Builder<'_> {
-    /// Builds the images that the cluster lacks, and records each image's version in its app.
+    /// Builds the images that the cluster lacks, and returns those that it has then. `apps` are validated first.
     ///
     /// # Errors
     /// A build or an upload fails, or an image is needed but no tool is installed.
-    pub async fn run(&self, client: &Client, builds: &[Build], apps: &mut [Value]) -> Result<()> {
-        if builds.is_empty() {
-            return Ok(());
-        }
-        let mut loaded = client.call(op::ListImages::new()).await?.parse()?;
+    pub async fn run(
+        &self,
+        client: &Client,
+        builds: &[Build],
+        apps: &[Value],
+    ) -> Result<BTreeMap<String, BuiltImage>> {
+        let is_limited = self.store.is_limited().await?;
+        let name_of = |build: &Build| {
+            if is_limited {
+                format!("{REPOSITORY}/{}/build/{}", self.store.group, private_name(&build.image))
+            } else {
+                build.image.clone()
+            }
+        };
+        let mut loaded = self.store.list().await?;
         let is_due = |build: &&Build| {
-            let is_missing = digests(&loaded, build, build.platform.as_deref()).is_empty();
+            let is_missing =
+                digests(&loaded, &name_of(build), build.platform.as_deref()).is_empty();
             !self.args.no_build && (self.args.build || build.is_forced || is_missing)
         };
         let due: Vec<&Build> = builds.iter().filter(is_due).collect();
@@ -71,25 +82,25 @@ impl Builder<'_> {
                 Some(tool) if self.dry_run => {
                     note!("note: {} would be built with {tool}", build.image);
                 }
-                Some(tool) => self.build_and_load(client, tool, &build).await?,
+                Some(tool) => self.build_and_load(tool, &build, &name_of(&build)).await?,
                 None => self.report_missing_tool(&build)?,
             }
         }
         if tool.is_some() {
-            loaded = client.call(op::ListImages::new()).await?.parse()?;
+            loaded = self.store.list().await?;
         }
+        let mut built = BTreeMap::new();
         for build in builds {
             let version = if self.dry_run && tool.is_some() && done.contains(&build.image) {
                 "not built yet".into()
             } else {
-                digests(&loaded, build, None).join(",")
+                digests(&loaded, &name_of(build), None).join(",")
             };
-            let app = apps.iter_mut().find(|app| app["id"] == *build.app);
-            if let Some(app) = app.filter(|_| !version.is_empty()) {
-                app["labels"][LABEL_IMAGE] = version.into();
+            if !version.is_empty() {
+                built.insert(build.image.clone(), BuiltImage { name: name_of(build), version });
             }
         }
-        Ok(())
+        Ok(built)
     }
 
     /// Fails if the deployment would. Loading an image replaces the one that running apps use.
@@ -99,6 +110,9 @@ impl Builder<'_> {
             if let Some(path) = build.local_context().filter(is_missing) {
                 bail!("the build context of {} is not a directory: {path}", build.app);
             }
+        }
+        if apps.is_empty() {
+            return Ok(());
         }
         match client.send(op::PlanDeployment::new(), &PlanRequest::Apps(apps.into())).await {
             // Masters of earlier versions lack the endpoint.
@@ -120,7 +134,7 @@ impl Builder<'_> {
         bail!("cannot build {}: {advice}", build.image)
     }
 
-    async fn build_and_load(&self, client: &Client, tool: &str, build: &Build) -> Result<()> {
+    async fn build_and_load(&self, tool: &str, build: &Build, name: &str) -> Result<()> {
         note!("building {} with {tool}", build.image);
         let mut command = Command::new(tool);
         command.arg("build").current_dir(self.directory);
@@ -152,8 +166,13 @@ impl Builder<'_> {
             _ => command.args(["save", "--output"]).arg(&archive).arg(&build.image),
         };
         run(command, None).with_context(|| format!("failed to save {}", build.image))?;
-        images::load_archive(client, archive, &build.image).await.map(drop)
+        self.store.load(archive, name).await
     }
+}
+
+/// Returns a repository and a tag that differ for different images.
+fn private_name(image: &str) -> String {
+    format!("{}:{}", bramble_compose::project_id(image), &hex::encode(Sha256::digest(image))[..12])
 }
 
 /// Returns whether a tool is installed and, for Docker, can reach its daemon.
@@ -178,12 +197,12 @@ fn run(mut command: Command, input: Option<&str>) -> Result<()> {
 }
 
 /// Returns the digests that the cluster has for an image, for one platform or for all.
-fn digests<'a>(loaded: &'a [ImageView], build: &Build, platform: Option<&str>) -> Vec<&'a str> {
+fn digests<'a>(loaded: &'a [ImageView], name: &str, platform: Option<&str>) -> Vec<&'a str> {
     // Either name may end with a variant, such as `/v8`.
     let is_for = |image: &&ImageView| {
         platform.is_none_or(|text| text.split('/').take(2).eq(image.platform.split('/').take(2)))
     };
-    let name = qualified_name(&build.image);
+    let name = qualified_name(name);
     let found =
         loaded.iter().filter(is_for).filter(|image| qualified_name(&image.reference) == name);
     found.map(|image| image.digest.as_str()).collect::<BTreeSet<_>>().into_iter().collect()

@@ -1,7 +1,7 @@
 //! The subcommands and flags of `compose`.
 
 use super::compose_run::{self, RunArgs};
-use super::project::{DeployOptions, SourceArgs};
+use super::project_args::{DeployOptions, SourceArgs};
 use crate::commands::args::seconds;
 use crate::commands::workloads::logs::LogOptions;
 use crate::commands::workloads::{cp, exec, ps};
@@ -26,6 +26,12 @@ pub struct ComposeArgs {
 pub(super) enum ComposeCommand {
     /// Create, update and start services
     Up(UpArgs),
+    /// Create and update services, without starting new or stopped ones
+    Create(CreateArgs),
+    /// Remove stopped services
+    Rm(super::compose_down::RemoveArgs),
+    /// Build the images of services, and load them into the cluster
+    Build(super::compose_images::ComposeBuildArgs),
     /// Stop and remove services
     Down {
         /// Also delete the project's named and anonymous volumes. The files of local paths are kept
@@ -47,10 +53,20 @@ pub(super) enum ComposeCommand {
     },
     /// List projects
     Ls {
-        /// Also list projects whose services are all stopped
+        /// Also list projects whose services are all stopped or removed
         #[arg(short, long)]
         all: bool,
+        /// Print only the names
+        #[arg(short, long)]
+        quiet: bool,
+        /// Output format
+        #[arg(long, value_parser = ["table", "json"])]
+        format: Option<String>,
     },
+    /// List the images of the services' containers
+    Images(Services),
+    /// Print the address at which a service's port is published
+    Port(super::compose_containers::PortArgs),
     /// Print the logs of services
     Logs {
         #[command(flatten)]
@@ -102,6 +118,14 @@ pub(super) enum ComposeCommand {
         #[arg(long, value_parser = ["json", "yaml"])]
         format: Option<String>,
     },
+    #[command(flatten)]
+    Record(super::compose_record::RecordCommand),
+    /// Show the version of the client
+    Version {
+        /// Print only the number
+        #[arg(long)]
+        short: bool,
+    },
 }
 
 #[derive(Args, Debug)]
@@ -143,11 +167,20 @@ pub(super) struct UpArgs {
     /// Maximum time to wait
     #[arg(long, value_name = "DURATION", value_parser = seconds::<u64>, default_value_t = 300)]
     pub(super) wait_timeout: u64,
+    /// Do not start new or stopped services, like `compose create`
+    #[arg(long, conflicts_with = "wait")]
+    pub(super) no_start: bool,
+    #[command(flatten)]
+    pub(super) create: CreateArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct CreateArgs {
     /// Restart the services even if they have not changed
     #[arg(long)]
     pub(super) force_recreate: bool,
     /// Leave the services that exist as they are, and only start them
-    #[arg(long, conflicts_with_all = ["force_recreate", "remove_orphans", "dry_run"])]
+    #[arg(long, conflicts_with = "force_recreate")]
     pub(super) no_recreate: bool,
     /// Accepted for compatibility with Docker
     #[arg(long, hide = true)]
@@ -158,7 +191,7 @@ pub(super) struct UpArgs {
     /// Set a service's number of instances (repeatable)
     #[arg(long, value_name = "SERVICE=N", value_parser = parse_scale)]
     pub(super) scale: Vec<(String, u32)>,
-    /// Override a deployment in progress
+    /// Override a deployment in progress, and the safety checks
     #[arg(long)]
     pub(super) force: bool,
     #[command(flatten)]

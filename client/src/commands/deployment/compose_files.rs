@@ -2,9 +2,11 @@
 
 use crate::platform::{NULL_DEVICE, PATH_SEPARATOR, ownership};
 use anyhow::{Context, Result};
-use bramble_compose::{PathKind, PathUse, Project, Sources, Storage};
+use bramble_compose::{PathUse, Project, Sources, source_path};
 use bramble_core::text;
+use bramble_protocol::native::{LocalFiles, PathKind, ProjectSource};
 use clap::Args;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -32,13 +34,18 @@ pub struct FileArgs {
     env_files: Vec<PathBuf>,
     /// Also deploy the services with this profile (repeatable) [default: COMPOSE_PROFILES]
     #[arg(long = "profile", value_name = "NAME")]
-    profiles: Vec<String>,
+    pub profiles: Vec<String>,
     /// Base directory for relative paths [default: the first file's directory]
     #[arg(long, value_name = "DIR")]
     project_directory: Option<PathBuf>,
 }
 
 impl FileArgs {
+    /// Returns whether a flag names a file, which a stored source must not replace.
+    pub fn names_files(&self) -> bool {
+        !self.files.is_empty() || !self.env_files.is_empty()
+    }
+
     /// Uses the nearest directory that has a Compose file, as Docker Compose does.
     pub fn search_parents(&mut self) {
         let directory = std::env::current_dir().unwrap_or_default();
@@ -170,32 +177,31 @@ pub fn locate(directory: &Path, path: &str) -> PathBuf {
 /// Looks up the paths that a project refers to. The absolute source of a mount is on the node,
 /// unless it comes from `$PWD` and no deployed app mounts it from its node.
 pub fn find_local_paths(
-    storage: &mut Storage,
+    local: &mut LocalFiles,
     referenced: Vec<(String, PathUse)>,
-    (files, directory): (&[InputFile], &Path),
+    uses_pwd: bool,
+    directory: &Path,
     deployed: &[serde_json::Value],
 ) {
-    let uses_pwd =
-        files.iter().any(|file| file.text.contains("$PWD") || file.text.contains("${PWD"));
     let pwd = variable("PWD").filter(|_| uses_pwd);
     let mounts = deployed.iter().filter_map(|app| app["container"]["volumes"].as_array()).flatten();
     let host_paths: Vec<&str> = mounts.filter_map(|mount| mount["hostPath"].as_str()).collect();
-    let kinds = storage.paths.get_or_insert_default();
+    let kinds = local.paths.get_or_insert_default();
     for (mut path, usage) in referenced {
         if usage == PathUse::Mount && path.starts_with('/') {
             let pwd = pwd.as_deref().filter(|_| !host_paths.contains(&path.as_str()));
             let Some(relative) = pwd.and_then(|pwd| relative_to(directory, pwd, &path)) else {
                 continue;
             };
-            storage
-                .relative_sources
-                .insert(std::mem::replace(&mut path, relative.clone()), relative);
+            local.relative_sources.insert(std::mem::replace(&mut path, relative.clone()), relative);
         }
         match std::fs::metadata(locate(directory, &path)) {
             Ok(found) if found.is_dir() => kinds.insert(path, PathKind::Directory),
             Ok(found) if found.is_file() => {
                 let access = ownership(&found);
-                storage.file_access.insert(path.clone(), (access.uid, access.gid, access.mode));
+                let [uid, gid] =
+                    [access.uid, access.gid].map(|id| u32::try_from(id).unwrap_or_default());
+                local.file_access.insert(path.clone(), [uid, gid, access.mode]);
                 kinds.insert(path, PathKind::File)
             }
             _ => None,
@@ -216,15 +222,17 @@ fn relative_to(directory: &Path, pwd: &str, path: &str) -> Option<String> {
     Some(start + rest.to_str()?)
 }
 
-/// Loads a project, and returns it with its directory. `name` is the value of `--project-name`.
+/// Loads a project, and returns it with all that it has read, and its directory.
+/// `name` is the value of `--project-name`.
 ///
 /// # Errors
 /// A file is missing or invalid.
 pub fn load(
     files: &[InputFile],
     args: &FileArgs,
-    (name, services): (Option<&str>, &[String]),
-) -> Result<(Project, PathBuf)> {
+    name: Option<&str>,
+    services: &[String],
+) -> Result<(Project, ProjectSource, PathBuf)> {
     let first = files.first().map_or("-", |file| &file.name);
     let directory = match &args.project_directory {
         Some(directory) => directory.canonicalize().context("--project-directory")?,
@@ -232,19 +240,50 @@ pub fn load(
     };
     // The last component of a path such as `../compose.yaml` is not the directory's name.
     let directory = if directory.ends_with("..") { directory.canonicalize()? } else { directory };
-    let read = |path: &str| read_limited(&locate(&directory, path));
-    let absolute = |path: &PathBuf| Ok(std::path::absolute(path)?.to_string_lossy().into());
+    let relative = |path: &Path| {
+        let path = std::path::absolute(path)?;
+        anyhow::Ok(
+            path.strip_prefix(&directory)
+                .unwrap_or(&path)
+                .to_string_lossy()
+                .replace(std::path::MAIN_SEPARATOR, "/"),
+        )
+    };
+    let env_files: Vec<String> =
+        args.env_files().iter().map(|path| relative(path)).collect::<Result<_>>()?;
+    let mut source = ProjectSource {
+        env_files: env_files.clone(),
+        profiles: args.profiles.clone(),
+        ..<_>::default()
+    };
+    for file in files {
+        let path =
+            if file.name == "-" { DEFAULT_NAMES[0].into() } else { relative(file.name.as_ref())? };
+        source.files.insert(path.clone(), file.text.clone());
+        source.compose_files.push(path);
+    }
+    let source = RefCell::new(source);
+    let read = |path: &str| {
+        let bytes = read_limited(&locate(&directory, path))?;
+        let text = text::read(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into();
+        source.borrow_mut().files.insert(source_path(path).into(), text);
+        Ok(bytes)
+    };
     let project = Project::load(Sources {
         files: &files.iter().map(|file| (file.source(), &*file.text)).collect::<Vec<_>>(),
-        env_files: &args.env_files().iter().map(absolute).collect::<Result<Vec<String>>>()?,
+        env_files: &env_files,
         profiles: &args.profiles,
         services,
         name,
         directory_name: &directory.file_name().unwrap_or_default().to_string_lossy(),
-        variable: &variable,
+        variable: &|name| {
+            variable(name).inspect(|value| {
+                drop(source.borrow_mut().variables.insert(name.into(), value.clone()))
+            })
+        },
         read: Some(&read),
     });
-    Ok((project?, directory))
+    Ok((project?, source.into_inner(), directory))
 }
 
 #[test]

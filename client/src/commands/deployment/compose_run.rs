@@ -1,14 +1,14 @@
 //! `compose run`: a one-off run with the configuration of a service.
 
-use super::definition::{self, Definition};
-use super::project::{ProjectArgs, Selection, SourceArgs};
-use super::{deploy, docker};
+use super::build::BuildArgs;
+use super::project_args::{DeployOptions, ProjectArgs, Selection, SourceArgs, Verb};
+use super::project_source::Loaded;
+use super::{docker, project};
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
-use crate::commands::wait::{self, Until, WaitArgs};
+use crate::commands::wait::{Until, WaitArgs};
 use crate::commands::workloads::exec::{self, ExecOptions};
 use anyhow::{Context, Result};
-use bramble_compose::project_id;
 use bramble_core::model::{
     LABEL_DEVICES, LABEL_LIFECYCLE, LABEL_NETWORK_OF, LABEL_OMIT_ENV, LABEL_SECRET_FILES,
     NETWORK_LABEL_ALIASES,
@@ -39,7 +39,13 @@ pub struct RunArgs {
     /// Do not start the services that this one depends on
     #[arg(long)]
     no_deps: bool,
-    /// Replace the entrypoint; words are separated by spaces
+    /// Build the images first
+    #[arg(long)]
+    build: bool,
+    /// Remove the project's apps that are not in the Compose file
+    #[arg(long)]
+    remove_orphans: bool,
+    /// Replace the entrypoint, which is split as in a shell
     #[arg(long, value_name = "COMMAND")]
     entrypoint: Option<String>,
     #[command(flatten)]
@@ -59,34 +65,36 @@ pub async fn run(
     args: RunArgs,
 ) -> Result<u8> {
     exec::require_support(client, "compose run needs").await?;
-    let selection = Some(Selection {
+    let entrypoint = args
+        .entrypoint
+        .as_deref()
+        .map(|line| shlex::split(line).context("--entrypoint has an unclosed quote"))
+        .transpose()?;
+    let selection = Selection {
+        command: Verb::Run,
         services: vec![args.service.clone()],
         without_dependencies: args.no_deps,
         ..<_>::default()
-    });
-    let mut project = ProjectArgs { source, selection, ..<_>::default() };
-    let mut definition = definition::read(client, None, &mut project).await?;
-    let mut others: Vec<Value> = definition.apps().into_iter().map(|(_, app)| app.take()).collect();
-    let suffix = format!("/{}", project_id(&args.service));
-    let own =
-        others.iter().position(|app| app["id"].as_str().is_some_and(|id| id.ends_with(&suffix)));
-    let mut app = others.remove(own.context("no such service")?);
-    if !others.is_empty() {
-        let submitted = deploy::submit(client, Definition::Apps(others.into()), &project).await?;
-        let result = submitted.response.parse().unwrap_or_default();
-        wait::wait_for_deployment(
-            client,
-            &wait::deployment_of(&result),
-            &result.version,
-            &submitted.pending(),
-            &WaitArgs::until(Until::Healthy),
-        )
-        .await?;
-    }
+    };
+    let loaded = Loaded::open(client, &source, &selection.services).await?;
+    let options = DeployOptions {
+        build: BuildArgs { build: args.build, no_build: false },
+        remove_orphans: args.remove_orphans,
+        ..<_>::default()
+    };
+    let project = ProjectArgs { source, selection, options, force: false };
+    let mut planned = project::plan(client, loaded, &project).await?;
+    let mut app = planned
+        .plan
+        .take_for_run(&planned.identity.app_id(&args.service), &planned.cluster)
+        .context("no such service")?;
+    let submitted = Box::pin(planned.execute()).await?;
+    submitted.wait(client, &WaitArgs::until(Until::Depended)).await?;
     convert(
         &mut app,
         &args,
-        project.selection.map_or(0, |selection| selection.entrypoint_arguments),
+        entrypoint.as_deref(),
+        planned.loaded.project.entrypoint_arguments(&args.service),
     );
     app["tty"] = json!(!args.options.no_tty && stdin().is_terminal() && stdout().is_terminal());
     docker::follow_run(client, global, &app, true, args.rm).await
@@ -94,8 +102,13 @@ pub async fn run(
 
 /// Turns a service's app into a run, which publishes no port and has no name on its networks. The first
 /// `entrypoint_arguments` of the app's arguments belong to its entrypoint.
-fn convert(app: &mut Value, args: &RunArgs, entrypoint_arguments: usize) {
-    let mut entrypoint = args.entrypoint.as_ref().map(|line| line.split_whitespace());
+fn convert(
+    app: &mut Value,
+    args: &RunArgs,
+    entrypoint: Option<&[String]>,
+    entrypoint_arguments: usize,
+) {
+    let mut entrypoint = entrypoint.map(|words| words.iter().map(String::as_str));
     let program = entrypoint.as_mut().map(|words| words.next().unwrap_or_default());
     if !args.command.is_empty() || entrypoint.is_some() {
         let mut all = app["args"].as_array().cloned().unwrap_or_default();

@@ -1,9 +1,7 @@
 //! Reads definition files for `deploy`. A file contains an app, a pod, a group, an array of apps or
 //! jobs, either written by hand or saved from an API response.
 
-use super::compose_files::{self, InputFile};
-use super::docker;
-use super::project::ProjectArgs;
+use super::compose_files::InputFile;
 use crate::api::Client;
 use crate::commands::workloads::groups::previous_count;
 use crate::output::note;
@@ -28,42 +26,13 @@ pub enum Definition {
     Jobs(Vec<Value>),
 }
 
-/// Reads a definition file, or the files of a Compose project.
-///
 /// # Errors
-/// A file cannot be read or parsed, or defines nothing. The error names the file and suggests a
-/// fix.
-pub async fn read(
-    client: &Client,
-    file: Option<&str>,
-    args: &mut ProjectArgs,
-) -> Result<Definition> {
-    let names = compose_files::select(file, &args.source.files)?;
-    let files = names.iter().map(|name| InputFile::read(name)).collect::<Result<Vec<_>>>()?;
-    let source = &files.iter().map(InputFile::source).collect::<Vec<_>>().join(", ");
-    let value = match &files[..] {
-        [file] if file.text.trim().is_empty() => bail!("{source} is empty"),
-        [file] if !docker::is_docker_format(&file.name, &file.text) => {
-            json::read(file.text.as_bytes()).with_context(|| format!("{source} is not JSON"))?
-        }
-        _ => docker::read(client, &files, args).await.with_context(|| source.to_string())?,
-    };
-    let mut definition = classify(strip_envelope(value)).with_context(|| source.to_string())?;
-    for key in definition.unknown_keys() {
-        note!("warning: {source}: ignoring unknown key {key}");
-    }
-    for (id, app) in definition.apps() {
-        let labels = app.get("labels").and_then(Value::as_object).into_iter().flatten();
-        for (name, value) in labels {
-            if let Some(warning) = label_warning(name, value.as_str().unwrap_or_default()) {
-                note!("warning: {source}: {id}: {warning}");
-            }
-        }
-        for warning in vip_warnings(app) {
-            note!("warning: {source}: {id}: {warning}");
-        }
-    }
-    Ok(definition)
+/// The file cannot be parsed, or defines nothing. The error names the file and suggests a fix.
+pub fn read(file: &InputFile) -> Result<Definition> {
+    let source = file.source();
+    let value =
+        json::read(file.text.as_bytes()).with_context(|| format!("{source} is not JSON"))?;
+    classify(strip_envelope(value)).with_context(|| source.to_string())
 }
 
 /// Returns a warning for each malformed VIP label of an app's ports.
@@ -90,7 +59,7 @@ fn is_job(value: &Value) -> bool {
     has("name") && !has("id") && ["schedule", "parents", "command"].into_iter().any(has)
 }
 
-fn classify(value: Value) -> Result<Definition> {
+pub fn classify(value: Value) -> Result<Definition> {
     if value.get(0).unwrap_or(&value).get("run").is_some_and(Value::is_object) {
         bail!(bramble_protocol::chronos::NO_METRONOME);
     }
@@ -146,6 +115,22 @@ fn kind_of(value: &Value) -> Kind {
 }
 
 impl Definition {
+    /// Prints the keys and labels that have no effect.
+    pub fn warn(&mut self, source: &str) {
+        for key in self.unknown_keys() {
+            note!("warning: {source}: ignoring unknown key {key}");
+        }
+        for (id, app) in self.apps() {
+            let labels = app.get("labels").and_then(Value::as_object).into_iter().flatten();
+            let of_labels = labels.filter_map(|(name, value)| {
+                label_warning(name, value.as_str().unwrap_or_default())
+            });
+            of_labels
+                .chain(vip_warnings(app))
+                .for_each(|warning| note!("warning: {source}: {id}: {warning}"));
+        }
+    }
+
     fn unknown_keys(&self) -> Vec<String> {
         match self {
             Definition::One { kind, body, .. } => unread_keys(*kind, body),

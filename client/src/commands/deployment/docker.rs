@@ -1,17 +1,17 @@
 //! Docker input formats: Compose files for `deploy`, and `docker run` arguments for `run`.
 
-use super::compose_files::InputFile;
-use super::project::{self, ProjectArgs};
-use super::resources::Provisioner;
-use super::translation::{cluster, complete_from_images, translate, with_nodes};
+use super::facts::{self, Needs};
+use super::resources::{Images, Provisioner};
 use crate::api::Client;
 use crate::api::marathon::Task;
 use crate::commands::args::GlobalArgs;
 use crate::commands::batch::runs::{self, RunInput};
+use crate::commands::data::project_files::ProjectImages;
 use crate::commands::wait::{self, WaitArgs};
 use crate::output::{note, print};
 use anyhow::{Result, bail, ensure};
-use bramble_compose::{Cluster, Input, ParsedRunArgs, Translation};
+use bramble_compose::{Cluster, Input, Options, ParsedRunArgs, Request};
+use bramble_protocol::native::PlanRequest;
 use bramble_protocol::operations as op;
 use clap::Args;
 use http::StatusCode;
@@ -48,44 +48,45 @@ pub fn is_docker_format(file: &str, content: &str) -> bool {
             && (bramble_compose::looks_like_run(content) || is_compose()))
 }
 
-/// Translates a Compose file or `docker run` commands. Prints differences from Docker to standard
-/// error.
-///
-/// # Errors
-/// The text cannot be translated.
-pub async fn read(client: &Client, files: &[InputFile], args: &mut ProjectArgs) -> Result<Value> {
-    match files {
-        [file] if bramble_compose::looks_like_run(&file.text) => {
-            let cluster = cluster(client, client.apps().await?.json, true).await?;
-            let cluster = with_nodes(client, cluster, true).await?;
-            definition(client, Input::RunLines(&file.text), &cluster, args.options.dry_run).await
-        }
-        _ => Box::pin(project::translate(client, files, args)).await,
-    }
+/// Translates a file with `docker run` commands.
+pub async fn read(client: &Client, text: &str, dry_run: bool) -> Result<Value> {
+    definition(client, Input::RunLines(text), facts::cluster(client, Needs::ALL).await?, dry_run)
+        .await
 }
 
-/// Translates `docker run` arguments, and prepares their volumes.
+/// Plans `docker run` arguments, prints the differences from Docker, and prepares the volumes.
 async fn definition(
     client: &Client,
     input: Input<'_>,
-    cluster: &Cluster,
+    mut cluster: Cluster,
     dry_run: bool,
 ) -> Result<Value> {
-    let Translation { mut apps, resources, always_pulled, .. } =
-        translate(client, input, cluster).await?;
-    if matches!(input, Input::OneOff(_)) {
-        // A run has no volumes of its own, so only the tag matters.
-        if !always_pulled.is_empty() {
-            complete_from_images(client, cluster, &mut apps.clone(), &always_pulled, false).await?;
-        }
-    } else {
-        complete_from_images(client, cluster, &mut apps, &always_pulled, dry_run).await?;
-        let provisioner =
-            Provisioner { client, project: None, directory: Path::new(""), dry_run, files: None };
-        let prepared = provisioner.prepare(&resources, &mut apps, true).await?;
-        Box::pin(provisioner.apply(prepared)).await?;
+    let options = &Options {
+        own_node: facts::own_node(client, &cluster).await?,
+        tolerates_unknown_images: dry_run,
+        ..Options::default()
+    };
+    let request = Request { input, identity: None, options };
+    let draft = facts::plan(request, &cluster)?;
+    let plan = facts::complete(client, request, &mut cluster, &draft, dry_run).await?;
+    let store = &ProjectImages::new(client, "run");
+    let provisioner = Provisioner {
+        client,
+        cluster: &cluster,
+        identity: None,
+        directory: None,
+        store,
+        overwrites_files: false,
+        dry_run,
+    };
+    let prepared = provisioner.prepare(&plan.resources).await?;
+    if !prepared.is_empty() && !matches!(input, Input::OneOff(_)) {
+        client
+            .send(op::PlanDeployment::new(), &PlanRequest::Apps(plan.apps.clone().into()))
+            .await?;
+        Box::pin(provisioner.apply(&Images::new(), prepared)).await?;
     }
-    Ok(Translation::definition(apps))
+    Ok(plan.definition())
 }
 
 /// Returns the value of the last of these options.
@@ -115,10 +116,8 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<
                 Ok(runs::EXIT_NO_RUN)
             });
     }
-    let has_network = option(&options, &NETWORK).is_some();
-    let cluster = cluster(client, client.apps().await?.json, has_network).await?;
-    let cluster = with_nodes(client, cluster, true).await?;
-    let app = definition(client, Input::RunArgs(&arguments), &cluster, false).await?;
+    let cluster = facts::cluster(client, Needs { placement: false, ..Needs::ALL }).await?;
+    let app = Box::pin(definition(client, Input::RunArgs(&arguments), cluster, false)).await?;
     let id = app["id"].as_str().unwrap_or_default();
     let response = match client.create_app(&app).await {
         Err(error) if error.status() == Some(StatusCode::CONFLICT) => {
@@ -153,22 +152,26 @@ async fn run_once(
     let arguments: Vec<String> = ["-d".to_string()].iter().chain(arguments).cloned().collect();
     let has_network = option(options, &NETWORK).is_some();
     let publishes = option(options, &["publish"]).is_some();
-    let cluster = if has_network || publishes {
-        cluster(client, Value::Null, has_network).await?
-    } else {
-        Cluster::default()
+    let joins_container =
+        option(options, &NETWORK).is_some_and(|mode| mode.starts_with("container:"));
+    let needs = Needs {
+        apps: publishes || joins_container,
+        networks: has_network || publishes,
+        volumes: option(options, &["volume", "mount"]).is_some(),
+        placement: false,
     };
-    // A run has no earlier persistent volumes, and may mount any volume by its name.
-    let mut cluster = with_nodes(client, cluster, false).await?;
-    if publishes || option(options, &NETWORK).is_some_and(|mode| mode.starts_with("container:")) {
-        cluster.apps = client.apps().await?.json["apps"].as_array().cloned().unwrap_or_default();
-    }
+    let mut cluster = facts::cluster(client, needs).await?;
+    // A run has no earlier persistent volumes.
+    cluster
+        .storage
+        .iter_mut()
+        .for_each(|storage| storage.volumes.retain(|volume| volume.name.is_some()));
     let is_interactive = option(options, &["interactive"]) == Some("true");
     ensure!(
         cluster.is_current || !is_interactive,
         "run -i needs a newer version of bramble on all nodes"
     );
-    let app = definition(client, Input::OneOff(&arguments), &cluster, false).await?;
+    let app = definition(client, Input::OneOff(&arguments), cluster, false).await?;
     follow_run(client, global, &app, is_interactive, remove).await
 }
 

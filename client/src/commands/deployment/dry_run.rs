@@ -5,13 +5,14 @@ use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::commands::batch::job_files;
 use crate::output::{note, print, print_json};
-use crate::table::Table;
+use crate::table::{Table, short_digest};
 use anyhow::{Result, bail};
 use bramble_protocol::native::{PlanRequest, PlannedAction, PlannedChange, VolumeView};
 use bramble_protocol::operations as op;
 use bramble_protocol::rest::parse::Kind;
 use http::StatusCode;
 use serde_json::json;
+use std::io::{IsTerminal, stdout};
 
 pub async fn run(client: &Client, global: &GlobalArgs, mut definition: Definition) -> Result<u8> {
     definition.preserve_instance_counts(client).await?;
@@ -31,6 +32,16 @@ pub async fn run(client: &Client, global: &GlobalArgs, mut definition: Definitio
         response => response?,
     };
     let changes = response.parse()?.changes;
+    response.json["definition"] = body;
+    print_changes(client, global, &changes, &response.json).await
+}
+
+pub async fn print_changes(
+    client: &Client,
+    global: &GlobalArgs,
+    changes: &[PlannedChange],
+    json: &serde_json::Value,
+) -> Result<u8> {
     let deployments = client.deployments().await?.parse()?;
     let busy: Vec<&String> =
         deployments.iter().flat_map(|deployment| &deployment.affected_apps).collect();
@@ -40,15 +51,19 @@ pub async fn run(client: &Client, global: &GlobalArgs, mut definition: Definitio
         }
     }
     if global.json {
-        response.json["definition"] = body;
-        return print_json(&response.json).map(|()| 0);
+        return print_json(json).map(|()| 0);
     }
-    let mut table = Table::new(&["APP", "ACTION", "INSTANCES", "DATA", "CHANGED FIELDS"]);
+    let mut head = vec!["APP", "ACTION", "INSTANCES", "DATA", "CHANGED FIELDS"];
+    // Output to a pipe keeps its columns.
+    if stdout().is_terminal() && changes.iter().any(|change| !change.nodes.is_empty()) {
+        head.extend(["NODES", "DIGEST"]);
+    }
+    let mut table = Table::new(&head);
     let mut existing = Vec::new();
     if changes.iter().any(|change| !change.named_volumes.is_empty()) {
         existing = client.call(op::ListVolumes::new().usage(Some(false))).await?.parse()?;
     }
-    changes.iter().for_each(|change| table.row(row(change, &existing)));
+    changes.iter().for_each(|change| table.row(row(change, &existing)[..head.len()].to_vec()));
     print(&format!("{}\nDry run: nothing was changed.\n", table.render())).map(|()| 0)
 }
 
@@ -68,7 +83,15 @@ fn row(change: &PlannedChange, existing: &[VolumeView]) -> Vec<String> {
         format!("{before} -> {instances}")
     };
     let fields = if fields.is_empty() { "-".into() } else { fields.join(", ") };
-    vec![id.clone(), action.into(), count, data(change, existing), fields]
+    vec![
+        id.clone(),
+        action.into(),
+        count,
+        data(change, existing),
+        fields,
+        change.nodes.join(","),
+        short_digest(change.digest.as_ref()),
+    ]
 }
 
 fn data(change: &PlannedChange, existing: &[VolumeView]) -> String {

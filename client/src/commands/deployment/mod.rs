@@ -1,22 +1,31 @@
 //! Commands that deploy definitions and manage their rollouts.
 
+mod binds;
 pub(super) mod build;
+mod compat;
 pub(super) mod compose;
 mod compose_args;
+mod compose_containers;
+mod compose_down;
 mod compose_files;
+mod compose_images;
 mod compose_list;
+mod compose_record;
 mod compose_run;
+mod compose_services;
 mod definition;
 pub(super) mod deploy;
 pub(super) mod deployments;
 pub(super) mod docker;
 mod dry_run;
+mod facts;
 mod file_updates;
 mod files_image;
-mod local_paths;
-pub(super) mod project;
-pub(super) mod resources;
+mod project;
+mod project_args;
+mod project_source;
+mod resources;
 pub(super) mod rollback;
 pub(super) mod rollouts;
-mod translation;
+mod submit;
 pub(super) mod updates;

@@ -1,20 +1,23 @@
 //! `outdated` and `update`: finds the image tags that have moved, and deploys their new digests.
 
+use super::project_args::UpdateOptions;
+use super::{compat, facts};
 use crate::api::Client;
-use crate::api::marathon::{App, DeploymentResult};
+use crate::api::marathon::App;
+use crate::api::with_retries;
 use crate::commands::args::GlobalArgs;
-use crate::commands::args::seconds;
 use crate::commands::wait::{self, Until, WaitArgs};
 use crate::commands::workloads::{exec, names};
 use crate::output::{note, print, print_json};
-use crate::table::Table;
+use crate::table::{Table, short_digest};
 use anyhow::{Result, anyhow, ensure};
 use bramble_protocol::native::PullRequest;
-use bramble_protocol::native::{AppImage, PullPolicy};
+use bramble_protocol::native::{AppImage, PullPolicy, UpdateState};
 use bramble_protocol::operations as op;
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 #[derive(Args, Debug)]
 pub struct OutdatedArgs {
@@ -27,16 +30,9 @@ pub struct OutdatedArgs {
 pub struct UpdateArgs {
     /// Apps or projects
     #[arg(required = true, value_name = "NAME", value_parser = crate::commands::args::name)]
-    names: Vec<String>,
-    /// Roll a failing image back even if the app has writable volumes, whose data it may have migrated
-    #[arg(long)]
-    rollback: bool,
-    /// Override a deployment in progress
-    #[arg(long)]
-    force: bool,
-    /// Maximum time for each app to become healthy
-    #[arg(long, value_name = "DURATION", value_parser = seconds::<u64>, default_value_t = 300)]
-    timeout: u64,
+    pub names: Vec<String>,
+    #[command(flatten)]
+    pub options: UpdateOptions,
 }
 
 async fn named_apps(client: &Client, names: &[String]) -> Result<Vec<App>> {
@@ -81,12 +77,6 @@ async fn look_up(client: &Client, images: &mut [AppImage], dry_run: bool) -> Res
     Ok(is_complete)
 }
 
-fn short(digest: Option<&String>) -> String {
-    digest.map_or("-".into(), |digest| {
-        digest.trim_start_matches("sha256:").chars().take(12).collect()
-    })
-}
-
 pub async fn outdated(client: &Client, global: &GlobalArgs, args: OutdatedArgs) -> Result<u8> {
     exec::require_support(client, "outdated needs").await?;
     let (apps, mut images) = (
@@ -98,12 +88,15 @@ pub async fn outdated(client: &Client, global: &GlobalArgs, args: OutdatedArgs) 
     images.retain(|image| image.is_outdated() || image.reloaded);
     let mut table = Table::new(&["APP", "IMAGE", "RUNNING", "AVAILABLE"]);
     for image in &images {
-        let available =
-            if image.reloaded { "loaded".into() } else { short(image.pulled_digest.as_ref()) };
+        let available = if image.reloaded {
+            "loaded".into()
+        } else {
+            short_digest(image.pulled_digest.as_ref())
+        };
         table.row(vec![
             image.app.clone(),
             image.image.clone(),
-            short(image.digest.as_ref()),
+            short_digest(image.digest.as_ref()),
             available,
         ]);
     }
@@ -124,7 +117,13 @@ pub async fn update(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> R
     images.retain(|image| apps.iter().any(|app| app.id == image.app));
     ensure!(look_up(client, &mut images, false).await?, "nothing was updated");
     images.retain(|image| image.is_outdated() || image.reloaded);
-    update_in_order(client, apps, &images, &args).await?;
+    if facts::projects(client).await?.supported {
+        for name in update_targets(&args.names, apps) {
+            Box::pin(update_together(client, &name, &images, &args.options)).await?;
+        }
+    } else {
+        Box::pin(compat::update_in_order(client, apps, &images, &args.options)).await?;
+    }
     match (global.json, images.is_empty()) {
         (true, _) => print_json(&json!(images)),
         (false, true) => print("all images are up to date\n"),
@@ -133,88 +132,81 @@ pub async fn update(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> R
     .map(|()| 0)
 }
 
-/// Updates those of the apps `ids` for which a newer image has been pulled, or with `loaded_too` has been
-/// loaded. `own` is the deployment that has just started. Returns the apps once they are healthy.
-pub(super) async fn update_unchanged(
-    client: &Client,
-    (ids, own): (&[String], &DeploymentResult),
-    loaded_too: bool,
-    force: bool,
-) -> Result<Vec<String>> {
-    let mut images = client.call(op::ListAppImages::new()).await?.parse()?;
-    images.retain(|image| {
-        ids.contains(&image.app) && (image.is_outdated() || (loaded_too && image.reloaded))
-    });
-    if images.is_empty() {
-        return Ok(Vec::new());
+/// Returns the named projects, and then the other apps in the order of their dependencies.
+fn update_targets(names: &[String], mut apps: Vec<App>) -> Vec<String> {
+    let mut targets = Vec::new();
+    for group in names.iter().map(|name| format!("/{}", bramble_compose::project_id(name))) {
+        let count = apps.len();
+        apps.retain(|app| !app.id.starts_with(&format!("{group}/")));
+        targets.extend((apps.len() < count).then_some(group));
     }
-    let (own_id, wait) = (wait::deployment_of(own), WaitArgs::until(Until::Started));
-    let deployments = client.deployments().await?.parse()?;
-    let is_changed = |image: &AppImage| {
-        let mut own = deployments.iter().filter(|deployment| deployment.id == own_id);
-        own.any(|deployment| deployment.affected_apps.contains(&image.app))
-    };
-    // New tasks get a loaded image anyway.
-    images.retain(|image| image.is_outdated() || !is_changed(image));
-    let replaces_own = images.iter().any(is_changed);
-    if replaces_own {
-        let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
-        let _the_new_image_may_fix_it =
-            wait::wait_for_deployment(client, &own_id, &own.version, &ids, &wait).await;
-    }
-    let force = force || replaces_own;
-    let args = UpdateArgs { names: Vec::new(), rollback: false, force, timeout: wait.timeout };
-    update_in_order(client, client.apps().await?.parse()?.apps, &images, &args).await?;
-    Ok(images.into_iter().map(|image| image.app).collect())
+    targets.extend(names::in_start_order(apps).into_iter().flatten().map(|app| app.id));
+    targets
 }
 
-/// Updates one app at a time, so that a failure leaves the others as they are.
-async fn update_in_order(
+/// Updates an app or a project in one deployment, and waits for the leader's verdict.
+async fn update_together(
     client: &Client,
-    apps: Vec<App>,
+    target: &str,
     images: &[AppImage],
-    args: &UpdateArgs,
+    options: &UpdateOptions,
 ) -> Result<()> {
-    let wait = WaitArgs { timeout: args.timeout, ..WaitArgs::until(<_>::default()) };
-    for App { id, .. } in names::in_start_order(apps).iter().flatten() {
-        let Some(image) = images.iter().find(|image| image.app == *id) else { continue };
-        note!("updating {id} to the new {}", image.image);
-        let started = client.call(op::UpdateAppImages::new(id).force(args.force)).await?.parse()?;
-        let Err(error) = wait::wait_for_deployment(
+    let images = Vec::from_iter(
+        images
+            .iter()
+            .filter(|image| image.app == target || image.app.starts_with(&format!("{target}/"))),
+    );
+    if images.is_empty() {
+        return Ok(());
+    }
+    images.iter().for_each(|image| note!("updating {} to the new {}", image.app, image.image));
+    let request = op::UpdateAppImages::new(target)
+        .force(options.force)
+        .rollback(options.rollback)
+        .timeout(Some(options.timeout));
+    let started = client.call(request).await?.parse()?;
+    let updates = loop {
+        let all = with_retries(|| client.call(op::ListAppImages::new())).await?.parse()?;
+        let updates = all.into_iter().filter_map(|image| Some((image.app, image.update?)));
+        let own = std::collections::BTreeMap::from_iter(
+            updates.filter(|(_, update)| update.deployment_id == started.deployment_id),
+        );
+        if own.values().all(|update| update.state != UpdateState::Running) {
+            break own;
+        }
+        tokio::time::sleep(Duration::from_millis(wait::POLL_INTERVAL_MS)).await;
+    };
+    let wait = WaitArgs { timeout: options.timeout, ..WaitArgs::until(Until::Settled) };
+    let Some(failure) = updates.values().find_map(|update| update.failure.as_ref()) else {
+        ensure!(
+            updates.values().all(|update| update.state == UpdateState::Succeeded),
+            "{target}: the update was rolled back or superseded"
+        );
+        let ids = Vec::from_iter(images.iter().map(|image| image.app.as_str()));
+        return wait::wait_for_deployment(
             client,
             &started.deployment_id,
             &started.version,
-            &[id],
+            &ids,
             &wait,
         )
-        .await
-        else {
-            continue;
-        };
-        let Some(previous) = started.previous_version else { return Err(error) };
-        let data = match started.restore_commands.join("; ") {
-            commands if commands.is_empty() => "restore it from a backup".into(),
-            commands => format!("run `{commands}`"),
-        };
-        if started.may_migrate_data && !args.rollback {
-            return Err(anyhow!(
-                "{error:#}\nThe image was not rolled back, because it may have migrated the data. To return to the old \
-                 image, run `bramble app rollback {id} {previous} --force`. If the data must return too, {data}"
-            ));
+        .await;
+    };
+    let is_rolled_back =
+        |id: &String| updates.get(id).is_some_and(|update| update.state == UpdateState::RolledBack);
+    for rollback in client
+        .deployments()
+        .await?
+        .parse()?
+        .iter()
+        .filter(|deployment| deployment.affected_apps.iter().any(is_rolled_back))
+    {
+        if let Err(error) = wait::wait_for_deployment(client, &rollback.id, "", &[], &wait).await {
+            note!("warning: the rollback has not finished: {error}");
         }
-        // The leader rolls back by itself after its own time limit.
-        if client.app(id).await?.parse()?.app.is_some_and(|app| app.version == started.version) {
-            let result =
-                client.update_app(id, &json!({ "version": previous }), true).await?.parse()?;
-            wait::wait_for_deployment(client, &result.deployment_id, &result.version, &[], &wait)
-                .await?;
-        }
-        let data = if started.may_migrate_data {
-            format!(". If the data must return too, {data}")
-        } else {
-            String::new()
-        };
-        return Err(anyhow!("{error:#}\n{id} was rolled back to its previous image{data}"));
     }
-    Ok(())
+    Err(anyhow!(
+        "{failure}{}",
+        String::from_iter(updates.iter().map(|(id, update)| super::submit::aftermath(id, update)))
+    ))
 }

@@ -269,7 +269,12 @@ pub async fn remove(
                          everything in it"
                     )
                 }
-                None => return Err(error.into()),
+                None => {
+                    return match names::container(client, app).await {
+                        Some(id) => Box::pin(remove(client, global, &id, args)).await,
+                        None => Err(error.into()),
+                    };
+                }
             }
         }
         response => {
@@ -280,6 +285,11 @@ pub async fn remove(
         volumes::remove_unused(client, |volume| volumes::is_of_project(volume, app)).await?;
     }
     if group && volumes {
+        // Other spellings, such as a nested group, may resolve to another project's name.
+        let name = app.trim_matches('/');
+        if bramble_compose::project_id(name) == name {
+            let _no_project = client.call(op::RemoveProject::new(name)).await;
+        }
         remove_unused_files(client, app.trim_matches('/'), "").await;
     }
     if !global.json && !volumes && !group {

@@ -14,10 +14,12 @@ use clap::Args;
 use http::StatusCode;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 /// Maximum number of input bytes per frame.
-const INPUT_BYTES: usize = 16 * 1024;
+const INPUT_BYTES: usize = 64 * 1024;
 /// Exit code when the reader closes standard output. Matches termination by SIGPIPE.
 const EXIT_BROKEN_PIPE: u8 = 128 + 13;
 
@@ -118,7 +120,7 @@ async fn connect_terminal(client: &Client, exec: op::ExecInTask) -> Result<u8> {
 
 pub(super) async fn open(client: &Client, exec: op::ExecInTask) -> Result<TokioIo<Upgraded>> {
     let (rows, columns) = terminal::size();
-    let route = exec.rows(Some(rows)).columns(Some(columns)).into();
+    let route = exec.bulk(true).rows(Some(rows)).columns(Some(columns)).into();
     let headers = [("Connection", "Upgrade"), ("Upgrade", EXEC_UPGRADE)];
     let response = client.open(&route, &headers, full_body(&[])).await?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
@@ -139,9 +141,10 @@ pub(super) async fn exchange(
 ) -> Result<u8> {
     let (mut reader, writer) = tokio::io::split(connection);
     let resized = Resizes::listen().context("failed to watch the terminal's size")?;
+    let accepts_bulk = Arc::new(AtomicBool::new(false));
     // Sending fails only with the connection, and `receive` reports that.
-    let input = tokio::spawn(send_input(input, writer, resized, tty));
-    let result = receive(&mut reader, output).await;
+    let input = tokio::spawn(send_input(input, writer, resized, tty, accepts_bulk.clone()));
+    let result = receive(&mut reader, output, &accepts_bulk).await;
     input.abort();
     result
 }
@@ -153,6 +156,7 @@ const CLOSED_MESSAGE: &str =
 async fn receive(
     reader: &mut (impl AsyncRead + Unpin),
     mut write: impl FnMut(&[u8]) -> Result<bool>,
+    accepts_bulk: &AtomicBool,
 ) -> Result<u8> {
     loop {
         let output = frame::read_frame::<ExecOutput>(reader).await;
@@ -162,6 +166,8 @@ async fn receive(
             bail!(CLOSED_MESSAGE);
         }
         match output.context("connection lost")? {
+            // An agent announces with an empty frame that it reads the faster encoding.
+            Some(ExecOutput::Bulk(bytes)) if bytes.is_empty() => accepts_bulk.store(true, Relaxed),
             Some(ExecOutput::Stdout(bytes) | ExecOutput::Bulk(bytes)) => {
                 if !write(&bytes)? {
                     return Ok(EXIT_BROKEN_PIPE);
@@ -182,6 +188,7 @@ async fn send_input(
     mut writer: impl AsyncWrite + Unpin,
     mut resized: Resizes,
     tty: bool,
+    accepts_bulk: Arc<AtomicBool>,
 ) -> Result<(), frame::FrameError> {
     let mut buffer = vec![0; INPUT_BYTES];
     let mut stdin_open = true;
@@ -194,7 +201,8 @@ async fn send_input(
                 }
                 count => {
                     let bytes = buffer[..count].to_vec();
-                    frame::write_frame(&mut writer, &ExecInput::Stdin(bytes)).await?;
+                    let encode = if accepts_bulk.load(Relaxed) { ExecInput::Bulk } else { ExecInput::Stdin };
+                    frame::write_frame(&mut writer, &encode(bytes)).await?;
                 }
             },
             () = resized.changed(), if tty => {
@@ -224,7 +232,13 @@ mod tests {
     async fn unreadable_input_is_closed() {
         let directory = tokio::fs::File::open("/").await.expect("opened");
         let (writer, mut node) = tokio::io::duplex(64);
-        tokio::spawn(send_input(directory, writer, Resizes::listen().expect("listens"), false));
+        tokio::spawn(send_input(
+            directory,
+            writer,
+            Resizes::listen().expect("listens"),
+            false,
+            Arc::default(),
+        ));
         let sent = frame::read_frame(&mut node).await.expect("read");
         assert!(matches!(sent, Some(ExecInput::StdinClosed)), "{sent:?}");
     }

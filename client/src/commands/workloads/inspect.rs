@@ -42,6 +42,9 @@ pub async fn run(client: &Client, InspectArgs { name }: InspectArgs) -> Result<u
     if let Some(node) = find_node(client, &name).await? {
         return print_json(&node).map(|()| 0);
     }
+    if let Some(app) = super::names::container(client, &name).await {
+        return print_json(&client.app(&app).await?.json["app"]).map(|()| 0);
+    }
     match client.call(op::GetNetwork::new(&name)).await {
         Ok(network) => print_json(&network.json).map(|()| 0),
         Err(error) if error.status().is_some_and(is_no_match) => {

@@ -12,5 +12,6 @@ pub(super) mod not_found_hints;
 pub(super) mod pods;
 pub(super) mod ps;
 mod ps_filter;
+mod ps_format;
 pub(super) mod stale;
 pub(super) mod versions;

@@ -2,27 +2,87 @@
 
 use crate::api::Client;
 use crate::api::marathon::App;
+use crate::output::note;
 use anyhow::Result;
 use bramble_compose::project_id;
-use bramble_core::model::{LABEL_PROJECT, LABEL_WORKING_DIR, NETWORK_LABEL_ALIASES};
+use bramble_core::model::{
+    LABEL_CONTAINER_NAME, LABEL_PROJECT, LABEL_WORKING_DIR, NETWORK_LABEL_ALIASES,
+};
+use bramble_protocol::operations as op;
 use http::StatusCode;
 
 /// Returns the apps of a project or group, a service of the project in the current directory, or the app
 /// with a `container_name`. The list is empty for an app ID and for a name that is none of these.
 pub async fn resolve(client: &Client, name: &str) -> Result<Vec<App>> {
-    let is_unknown = |error: crate::api::ClientError| error.status() == Some(StatusCode::NOT_FOUND);
-    if name.contains(".instance-") || !client.app(name).await.is_err_and(is_unknown) {
-        return Ok(Vec::new());
+    let Some(apps) = candidates(client, name).await? else { return Ok(Vec::new()) };
+    let container = apps.iter().find(|app| has_container_name(app, name)).map(|app| app.id.clone());
+    let apps = select(apps, name, &directory());
+    if let Some(id) = container.filter(|id| apps.iter().any(|app| app.id != *id)) {
+        note!(
+            "note: {name} is taken as the project. For the container of that name, use {}",
+            &id[1..]
+        );
     }
-    let directory =
-        std::env::current_dir().and_then(|path| path.canonicalize()).unwrap_or_default();
-    let apps = select(client.apps().await?.parse()?.apps, name, &directory);
-    Ok(if !apps.is_empty() && client.pod(name).await.is_ok() { Vec::new() } else { apps })
+    if apps.is_empty() {
+        return Ok(Vec::from_iter(by_id(client, name).await));
+    }
+    Ok(apps)
 }
 
-/// Like [`resolve`], for commands that take one task: returns the name itself unless it stands for one app.
+/// Returns all apps, unless the name is that of an app, a pod or a task.
+async fn candidates(client: &Client, name: &str) -> Result<Option<Vec<App>>> {
+    let is_unknown = |error: crate::api::ClientError| {
+        matches!(error.status(), Some(StatusCode::NOT_FOUND | StatusCode::UNPROCESSABLE_ENTITY))
+    };
+    if name.contains(".instance-")
+        || !client.app(name).await.is_err_and(is_unknown)
+        || client.pod(name).await.is_ok()
+    {
+        return Ok(None);
+    }
+    Ok(Some(client.apps().await?.parse()?.apps))
+}
+
+fn directory() -> std::path::PathBuf {
+    std::env::current_dir().and_then(|path| path.canonicalize()).unwrap_or_default()
+}
+
+/// Returns whether an app's only container has this Docker name. The app need not have an instance.
+fn has_container_name(app: &App, name: &str) -> bool {
+    let generated = || {
+        app.labels.contains_key(LABEL_PROJECT)
+            && name.strip_suffix("-1").is_some_and(|base| project_id(base) == project_id(&app.id))
+    };
+    app.instances <= 1
+        && app.labels.get(LABEL_CONTAINER_NAME).map_or_else(generated, |own| own == name)
+}
+
+/// Finds the app whose only container has this Docker ID.
+async fn by_id(client: &Client, id: &str) -> Option<App> {
+    let found =
+        client.call(op::ListContainers::new().name(Some(id))).await.ok()?.parse().ok()?.pop()?;
+    client.app(&found.app).await.ok()?.parse().ok()?.app.filter(|app| app.instances <= 1)
+}
+
+/// Returns the ID of the app whose only container has this Docker name or ID.
+pub async fn container(client: &Client, name: &str) -> Option<String> {
+    let mut apps = candidates(client, name).await.ok()??;
+    apps.retain(|app| has_container_name(app, name));
+    match &apps[..] {
+        [] => Some(by_id(client, name).await?.id),
+        [app] => Some(app.id.clone()),
+        _ => None,
+    }
+}
+
+/// For commands that take one task, so that a container wins over a project. Returns the name itself unless it
+/// stands for one app.
 pub async fn resolve_one(client: &Client, name: &str) -> String {
-    match &resolve(client, name).await.unwrap_or_default()[..] {
+    let mut apps = candidates(client, name).await.ok().flatten().unwrap_or_default();
+    if apps.iter().any(|app| has_container_name(app, name)) {
+        apps.retain(|app| has_container_name(app, name));
+    }
+    match &select(apps, name, &directory())[..] {
         [app] => app.id.clone(),
         _ => name.into(),
     }
@@ -59,7 +119,8 @@ fn select(mut apps: Vec<App>, name: &str, directory: &std::path::Path) -> Vec<Ap
     } else if apps.iter().any(is_local_service) {
         apps.retain(is_local_service);
     } else {
-        apps.retain(has_alias);
+        let is_named = apps.iter().any(|app| has_container_name(app, name));
+        apps.retain(|app| if is_named { has_container_name(app, name) } else { has_alias(app) });
         apps.truncate(usize::from(apps.len() == 1));
     }
     apps

@@ -2,6 +2,7 @@
 
 use super::apps::port_list;
 use super::ps_filter::{Filter, TaskFacts};
+use super::ps_format::Format;
 use super::{pods, stale};
 use crate::api::Client;
 use crate::api::marathon::Task;
@@ -10,9 +11,9 @@ use crate::commands::cluster::network;
 use crate::output::{print, print_json};
 use crate::table::{Table, age};
 use anyhow::Result;
-use bramble_core::model::{AppId, LABEL_PROJECT, TaskId};
+use bramble_core::model::{AppId, LABEL_PROJECT, LABEL_RESTART, TaskId};
 use bramble_core::services::name_of;
-use bramble_protocol::native::{MemberInstance, TaskExitView};
+use bramble_protocol::native::{ContainerView, MemberInstance, TaskExitView};
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use clap::Args;
@@ -34,15 +35,41 @@ pub struct PsArgs {
     /// projects that have no task
     #[arg(short, long)]
     pub(crate) all: bool,
-    /// Show only tasks with `name=TEXT` in their app's ID, or with this `status=`, `health=` or `node=` (repeatable)
+    /// Show only tasks with `name=TEXT` in their app's ID or container's name, or with this `status=`, `health=` or `node=` (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = Filter::parse)]
     filter: Vec<Filter>,
     /// Show complete IDs and all columns, as in a pipe
     #[arg(long, alias = "wide")]
     no_trunc: bool,
-    /// Output format
-    #[arg(long, value_parser = ["table", "json"])]
-    format: Option<String>,
+    /// Like `--filter status=STATUS`
+    #[arg(long, value_parser = |status: &str| Filter::parse(&format!("status={status}")))]
+    status: Vec<Filter>,
+    /// `table`, `json`, or a template with Docker's fields, such as `{{.Name}} {{.Status}}`
+    #[arg(long, value_parser = Format::parse)]
+    format: Option<Format>,
+}
+
+impl PsArgs {
+    fn filters(&self) -> Vec<Filter> {
+        [&self.filter[..], &self.status].concat()
+    }
+
+    pub fn has_filters(&self) -> bool {
+        !self.filters().is_empty()
+    }
+}
+
+/// Returns the selected instances as Docker's containers.
+pub async fn containers(client: &Client, args: &PsArgs) -> Result<Vec<ContainerView>> {
+    let filters = args.filters();
+    let mut all = client.call(op::ListContainers::new()).await?.parse()?;
+    all.retain(|ContainerView { app, name, state, health, node, .. }| {
+        let health = if health.is_empty() { "-" } else { health };
+        (args.all || state != "exited" || filters.iter().any(Filter::selects_exited))
+            && TaskFacts { app: &format!("{app} {name}"), status: state, health, node }
+                .pass(&filters)
+    });
+    Ok(all)
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u8> {
@@ -74,15 +101,31 @@ pub async fn list(
     args: &PsArgs,
     is_shown: impl Fn(&str) -> bool,
 ) -> Result<u8> {
-    let json = json || args.format.as_deref() == Some("json");
+    if let Some(Format::Template(template)) = &args.format {
+        let mut all = containers(client, args).await?;
+        all.retain(|container| is_shown(&container.app));
+        return print(&template.render(&all)).map(|()| 0);
+    }
+    let json = json || matches!(args.format, Some(Format::Json));
+    let filters = args.filters();
+    // Older masters do not know the names of containers.
+    let named = if filters.is_empty() {
+        Vec::new()
+    } else {
+        containers(client, args).await.unwrap_or_default()
+    };
     let mut response = client.tasks().await?;
-    let names = if args.filter.is_empty() && (json || args.quiet) {
+    let names = if filters.is_empty() && (json || args.quiet) {
         BTreeMap::new()
     } else {
         names(client).await
     };
     let matches = |app: &str, status: &str, health: &str, node: &str| {
-        TaskFacts { app, status, health, node }.pass(&args.filter)
+        let name = named
+            .iter()
+            .find(|container| container.app == app)
+            .map_or("", |container| &container.name);
+        TaskFacts { app: &format!("{app} {name}"), status, health, node }.pass(&filters)
     };
     let mut selected = response.parse()?.tasks.into_iter().map(|task| {
         let node = names.get(&task.slave_id).map_or("", String::as_str);
@@ -91,7 +134,7 @@ pub async fn list(
     if let Some(tasks) = response.json["tasks"].as_array_mut() {
         tasks.retain(|_| selected.next().unwrap_or_default());
     }
-    let selects_exited = args.filter.iter().any(Filter::selects_exited);
+    let selects_exited = filters.iter().any(Filter::selects_exited);
     let all = args.all || selects_exited;
     let mut exited =
         if all { client.call(op::ListExitedTasks::new()).await?.parse()? } else { Vec::new() };
@@ -194,6 +237,12 @@ pub async fn list(
                         > 0 =>
                     {
                         "completed"
+                    }
+                    _ if app.labels.get(LABEL_RESTART).is_some_and(|policy| policy == "never")
+                        && client.call(op::ExplainApp::new(&app.id)).await?.parse()?.waiting
+                            == 0 =>
+                    {
+                        "exited"
                     }
                     _ => "pending",
                 };

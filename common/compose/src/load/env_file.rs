@@ -104,7 +104,9 @@ impl EnvFile {
 /// Decodes a file. Invalid bytes are replaced, because they do no harm in a comment.
 fn decode(bytes: &[u8]) -> String {
     let text = bramble_core::text::read(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes));
-    text.trim_start_matches('\u{feff}').into()
+    let text = text.trim_start_matches('\u{feff}');
+    // Some editors end lines with only a carriage return.
+    if text.contains('\n') { text.into() } else { text.replace('\r', "\n") }
 }
 
 fn split_line(text: &str) -> (&str, &str) {

@@ -98,7 +98,7 @@ impl Project {
             name => name,
         };
         let effective = sources.name.or(name.as_deref()).unwrap_or(sources.directory_name);
-        environment.set(PROJECT_NAME, crate::ids::project_name(effective));
+        environment.set(PROJECT_NAME, bramble_core::model::docker_project_name(effective));
         let mut root = loader.model(documents, &environment, ".")?;
 
         let profiles = match sources.profiles {
@@ -146,6 +146,31 @@ impl Project {
     /// Returns the name from `COMPOSE_PROJECT_NAME` or from the files.
     pub fn name(&self) -> Option<&str> {
         self.name.as_deref()
+    }
+
+    /// Returns the names of the active services, as the files spell them.
+    pub fn service_names(&self) -> impl Iterator<Item = &str> {
+        self.root
+            .get("services")
+            .and_then(Node::mapping)
+            .unwrap_or_default()
+            .iter()
+            .map(|(name, _)| name.as_str())
+    }
+
+    /// Returns the notes about unset variables and ignored keys.
+    ///
+    /// # Errors
+    /// A key is unknown or has an invalid value.
+    pub fn validate(&self) -> Result<Vec<String>, TranslateError> {
+        let unknown = self
+            .notes
+            .unknown_keys
+            .iter()
+            .map(|key| TranslateError::at(key, "unknown Compose key: correct or remove it"));
+        let mistakes =
+            self.notes.mistakes.iter().map(|(key, problem)| TranslateError::at(key, problem));
+        unknown.chain(mistakes).next().map_or_else(|| Ok(self.notes.clone().sentences()), Err)
     }
 
     /// Returns the merged model, with variables replaced. All scalars are strings.

@@ -1,7 +1,7 @@
 //! The definitions of a project that uses most keys. A change to them restarts users' services.
 
 use super::*;
-use crate::{Binding, PathKind, Storage};
+use crate::Storage;
 
 const FILE: &str = include_str!("golden/compose.yaml");
 
@@ -17,7 +17,10 @@ fn translations_are_unchanged() {
     let bound = paths.iter().map(|(path, _)| (path.clone(), path.replace("./", "/srv/shop/")));
     let binding = Binding { node: "n0".into(), paths: bound.collect() };
     for (mode, binding) in [("copy", None), ("bind", Some(binding))] {
-        let storage = Storage { paths: Some(paths.clone().into()), binding, ..<_>::default() };
+        let storage = Storage {
+            local: LocalFiles { paths: Some(paths.clone().into()), binding, ..<_>::default() },
+            ..<_>::default()
+        };
         let cluster = Cluster { storage: Some(storage), is_current: true, ..cluster() };
         let apps = planned(file(FILE, "my_shop"), &cluster).unwrap().apps;
         let lines = String::from_iter(apps.iter().map(|app| format!("{app}\n")));

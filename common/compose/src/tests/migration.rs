@@ -10,9 +10,9 @@ fn on_bridge(text: &str, project: &str) -> Vec<Value> {
 }
 
 fn decide(cluster: &Cluster, problems: &[String]) -> Translation {
-    match plan(file(FILE, "shop"), cluster).unwrap() {
-        Plan::Migration(migration) => migration.decide(problems).unwrap(),
-        Plan::Ready(translation) => panic!("the tunnels were not tested: {translation:?}"),
+    match translate(file(FILE, "shop"), cluster).unwrap() {
+        Outcome::Migration(migration) => migration.decide(problems).unwrap(),
+        Outcome::Ready(translation) => panic!("the tunnels were not tested: {translation:?}"),
     }
 }
 

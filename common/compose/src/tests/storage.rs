@@ -1,7 +1,7 @@
 //! Tests of mounts in a cluster that supports named volumes.
 
 use super::*;
-use crate::{ExistingVolume, PathKind, Storage};
+use crate::{ExistingVolume, Storage};
 
 fn translate(text: &str, storage: Storage) -> Translation {
     let project = Project::load(Sources::of(&[("", text)])).expect("a valid file");
@@ -11,7 +11,10 @@ fn translate(text: &str, storage: Storage) -> Translation {
 
 fn with_directories(paths: &[&str]) -> Storage {
     let paths = paths.iter().map(|path| (path.to_string(), PathKind::Directory));
-    Storage { paths: Some(paths.collect()), ..Storage::default() }
+    Storage {
+        local: LocalFiles { paths: Some(paths.collect()), ..<_>::default() },
+        ..Storage::default()
+    }
 }
 
 fn mount<'a>(done: &'a Translation, app: usize, target: &str) -> &'a Value {
@@ -58,7 +61,10 @@ fn a_path_below_the_working_directory_is_local_even_if_it_is_missing() {
     let relative_sources = [("/home/me/shop/data".into(), "./data".into())].into();
     let done = translate(
         "services: {a: {image: x, volumes: ['/home/me/shop/data:/d']}}",
-        Storage { relative_sources, ..with_directories(&[]) },
+        Storage {
+            local: LocalFiles { relative_sources, ..with_directories(&[]).local },
+            ..<_>::default()
+        },
     );
     assert_eq!(mount(&done, 0, "/d")["external"]["name"], "shop_local-data");
 }

@@ -3,7 +3,7 @@
 use super::loading::with_storage;
 use super::*;
 use crate::support::{KEYS, Support, child, has_children};
-use crate::{ExistingVolume, PathKind, Storage};
+use crate::{ExistingVolume, Storage};
 use std::collections::BTreeSet;
 
 /// Files that use every implemented key, each with a value that differs from its default.
@@ -35,8 +35,11 @@ fn every_implemented_key_changes_the_translation() {
         ];
         let outer = ExistingVolume { name: Some("outer".into()), ..ExistingVolume::default() };
         let paths = ["s", "c", "./s", "./c"].map(|path| (path.to_string(), PathKind::File));
-        let storage =
-            Storage { volumes: vec![outer], paths: Some(paths.into()), ..Storage::default() };
+        let storage = Storage {
+            volumes: vec![outer],
+            local: LocalFiles { paths: Some(paths.into()), ..<_>::default() },
+            ..Storage::default()
+        };
         [None, Some(storage)].map(|storage| with_storage(&files, storage))
     };
     let mut effective = BTreeSet::new();

@@ -104,7 +104,10 @@ fn missed_update(AppRecord { app, updates, .. }: &AppRecord) -> Option<Alert> {
 /// Nobody watches a scheduled update, so its rollback is reported until the tag moves again.
 fn undone_update(state: &State, record: &AppRecord) -> Option<Alert> {
     let (tried, app) = (record.updates.last.as_ref()?, &record.app);
-    let is_undone = record.last_rollback.as_ref()?.version > tried.previous
+    let has_failed = tried.watch.as_ref().is_some_and(|watch| {
+        matches!(watch.outcome, Some(crate::model::UpdateOutcome::Failed { .. }))
+    });
+    let is_undone = (has_failed || record.last_rollback.as_ref()?.version > tried.previous)
         && state.updated_app(app)?.image_digests == tried.digests;
     (is_undone && app.policy().update_schedule().is_some()).then(|| {
         let remedy = format!(

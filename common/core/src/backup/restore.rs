@@ -38,9 +38,14 @@ impl State {
         let jobs = self.lasting_jobs().map(|name| format!("the job {}", name.as_str()));
         let volumes = self.volumes.values().map(|volume| format!("the volume {}", volume.name));
         let spaces = self.kv.spaces.keys().map(|id| format!("the key space {id}"));
+        // The contents of its revisions would take the place of the saved ones.
+        let projects = self.projects.values().map(|record| {
+            format!("the record of a project (`bramble compose -p {} forget`)", record.spec.name)
+        });
         apps.chain(jobs)
             .chain(volumes)
             .chain(spaces)
+            .chain(projects)
             .next()
             .map_or(Ok(()), |what| Err(Rejection::NotEmpty(what)))
     }
@@ -54,6 +59,9 @@ pub fn plan_restore(
     request: &RestoreRequest,
 ) -> Result<RestorePlan, String> {
     state.check_restorable(&request.backup).map_err(|rejection| rejection.to_string())?;
+    if !saved.projects.is_empty() && !state.supports(crate::level::PROJECTS) {
+        return Err("the backup has Compose projects, so all masters must be upgraded first".into());
+    }
     let mut target = state.clone();
     // The volumes that were stored next to a local repository must be next to it again.
     let mut requested =
@@ -157,6 +165,16 @@ fn cluster_records(saved: &State, successors: &Successors<'_>) -> Vec<RestoredRe
     }
     records.extend((!saved.kv.is_unused()).then(|| Record::KeyIndex(saved.kv.next_index())));
     records.extend(saved.groups.clone().into_iter().map(|(id, group)| Record::Group(id, group)));
+    for (id, mut project) in saved.projects.clone() {
+        let spec = &mut Arc::make_mut(&mut project).spec;
+        let pins = spec.services.values_mut().flat_map(|service| &mut service.pin);
+        for node in pins.chain(&mut spec.home) {
+            if let Some(new) = successors.get(node.as_str()) {
+                node.clone_from(&new.name);
+            }
+        }
+        records.push(Record::Project(id, project));
+    }
     records.extend(saved.backups.clone().map(|backups| {
         let mut settings = Box::new(backups.settings);
         let rename = |node: String| successors.get(&node).map_or(node, |new| new.name.clone());

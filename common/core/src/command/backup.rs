@@ -2,8 +2,8 @@
 
 use crate::model::{
     AgentId, AgentSettings, AppRecord, BackupSettings, ClusterSettings, GroupId, GroupRecord,
-    ImageName, Instance, JobRecord, KeyRecord, NetworkRecord, RestoreRecord, RoleSettings, SpaceId,
-    Time, User, VolumeId, VolumeRecord,
+    ImageName, Instance, JobRecord, KeyRecord, NetworkRecord, ProjectRecord, RestoreRecord,
+    RoleSettings, SpaceId, Time, User, VolumeId, VolumeRecord,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -58,4 +58,5 @@ pub enum RestoredRecord {
     App(Box<AppRecord>, Vec<Instance>),
     Job(Arc<JobRecord>),
     Schedule(Box<BackupSettings>),
+    Project(GroupId, Arc<ProjectRecord>),
 }

@@ -3,11 +3,13 @@
 mod backup;
 mod framework;
 mod kv;
+mod project;
 mod volume;
 
 pub use backup::{BackupChange, RestoredRecord};
 pub use framework::{ExecutorLaunch, FrameworkChange, FrameworkRejection, TaskLaunch};
 pub use kv::{KeyCondition, KeyContent, KeyError, KeyErrorKind, KeyOperation, KeyWrite, KvCommand};
+pub use project::{ProjectChange, ProjectCommit, ProjectRejection};
 pub use volume::{FoundVolume, NewVolume, VolumeChange, VolumeRejection};
 
 use crate::model::*;
@@ -108,6 +110,9 @@ pub enum Command {
         /// this change.
         #[serde(default)]
         replaces: Option<DeploymentId>,
+        /// Set if the group is a Compose project's. Requires [`crate::level::PROJECTS`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        project: Option<Box<ProjectCommit>>,
     },
     /// Set whether apps of a top-level group must use its role. Starts no deployment.
     EnforceRole { group: GroupId, enforce: bool },
@@ -239,6 +244,8 @@ pub enum Command {
     },
     /// Requires [`crate::level::FULL_BACKUP`].
     ChangeBackups(BackupChange),
+    /// Requires [`crate::level::PROJECTS`].
+    ChangeProject { id: GroupId, change: ProjectChange },
 }
 
 /// How a command is treated while the leader's disk is full.
@@ -550,6 +557,8 @@ pub enum Rejection {
          nodes to start again"
     )]
     RestoredBefore,
+    #[error(transparent)]
+    Project(#[from] ProjectRejection),
 }
 
 /// Lists the first few apps, pods and jobs.

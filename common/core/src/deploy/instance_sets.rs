@@ -62,7 +62,7 @@ impl<'a> InstanceSets<'a> {
                     && !state.is_unreachable(task)
                     && state.ready_when(app) != ReadyWhen::Completed
             });
-            if serves || instance.completed {
+            if serves || instance.has_succeeded() {
                 sets.serving.push(&instance.id);
             }
         }
@@ -97,7 +97,7 @@ impl<'a> InstanceSets<'a> {
         let Some(app) = self.app else { return self.new_ready_count() };
         let proven = |i: &&&Instance| {
             let task = i.task.as_ref().filter(|_| self.is_ready(i));
-            i.completed
+            i.has_succeeded()
                 || task.and_then(|task| state.proven_at(app, task)).is_some_and(|at| at <= now)
         };
         u32::try_from(self.new.iter().filter(proven).count()).unwrap_or(u32::MAX)

@@ -22,8 +22,10 @@ mod review;
 mod scale;
 mod select;
 mod staged;
+mod started;
 mod stuck;
 mod unreachable;
+mod update_watch;
 mod upgrade;
 
 pub use drain::{DrainStatus, RemainingTask, remaining_tasks};
@@ -42,6 +44,7 @@ pub use review::{next_available, next_deadline, roll_back_overdue};
 pub(crate) use review::{overdue, review};
 pub use stuck::{LAUNCH_TIMEOUT_MS, next_stuck, stuck};
 pub use unreachable::{next_unreachable_deadline, unreachable_commands};
+pub use update_watch::conclude_updates;
 
 use crate::command::Command;
 use crate::missing::{addable_current, addable_stable};
@@ -106,7 +109,7 @@ pub fn advance(
     let mut done = true;
     for action in deployment.current_actions() {
         let moves = moves(deployment, state, action, now);
-        done &= moves.done;
+        done &= moves.done || started::ends_step(deployment, state, &action.app_id);
         commands.extend(to_commands(state, &action.app_id, moves, ids));
     }
     commands.extend(reconcile_finished(deployment, state, ids));

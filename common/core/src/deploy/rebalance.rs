@@ -232,6 +232,7 @@ fn settled<'a>(state: &'a State, sets: InstanceSets<'a>) -> Option<SettledApp<'a
     let opted_out = app.policy().never_rebalances();
     // The state does not record whether another node grants the permissions that the app needs.
     let is_pinned = opted_out
+        || state.home_of(app).is_some()
         || app.is_single_instance()
         || app.has_local_data()
         || app.wants_devices()

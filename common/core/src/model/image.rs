@@ -1,6 +1,7 @@
 //! The cluster-wide mapping from image names to digests.
 
 use super::{App, SnapshotId, State, Time, Volume, VolumeMode};
+use crate::level;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,9 +39,53 @@ pub struct ImageUpdate {
     pub digests: BTreeMap<String, String>,
     /// The snapshots from before the update, by volume name. The next update deletes them.
     pub snapshots: BTreeMap<String, SnapshotId>,
+    /// Requires [`crate::level::PROJECTS`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watch: Option<UpdateWatch>,
+}
+
+/// The leader's observation of apps that are updated together.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpdateWatch {
+    pub deployment_id: super::DeploymentId,
+    pub started_at: Time,
+    /// The time that each app has to become ready.
+    pub timeout_ms: u64,
+    /// Whether a failure also rolls back apps that may have migrated their data.
+    pub always_rolls_back: bool,
+    pub outcome: Option<UpdateOutcome>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UpdateOutcome {
+    Succeeded,
+    /// Another change has replaced the update.
+    Superseded,
+    /// `app` may be another app of the same update.
+    Failed {
+        app: super::AppId,
+        failure: UpdateFailure,
+        is_rolled_back: bool,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum UpdateFailure {
+    #[error("a task failed: {0}")]
+    Exited(String),
+    #[error("its health check fails")]
+    Unhealthy,
+    #[error("it did not become ready in time")]
+    TimedOut,
 }
 
 impl ImageUpdates {
+    /// Returns the last update, unless its outcome is known.
+    pub fn watched(&self) -> Option<(&ImageUpdate, &UpdateWatch)> {
+        let update = self.last.as_ref()?;
+        Some((update, update.watch.as_ref().filter(|watch| watch.outcome.is_none())?))
+    }
+
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -69,7 +114,11 @@ impl State {
     pub fn updated_app(&self, app: &App) -> Option<App> {
         let newer = |image: String| {
             let pulled = self.pulled_digest(&image)?.to_string();
-            (self.recorded_digest(app, &image)? != pulled).then_some((image, pulled))
+            // The tasks of earlier versions did not report their digest.
+            let recorded = self.recorded_digest(app, &image);
+            recorded
+                .map_or(self.supports(level::PROJECTS), |digest| digest != pulled)
+                .then_some((image, pulled))
         };
         let newer: Vec<_> = app.tagged_images().filter_map(newer).collect();
         let mut updated = (!newer.is_empty()).then(|| app.clone())?;
@@ -77,10 +126,12 @@ impl State {
         Some(updated)
     }
 
-    /// Returns the deadline for a change that only updates images, if it can be undone safely.
+    /// Returns the deadline for a change that only updates images, if it can be undone safely. From
+    /// [`level::PROJECTS`] on, an [`UpdateWatch`] takes its place.
     pub(crate) fn update_rollback_ms(&self, old: &App, new: &App) -> Option<u64> {
         let is_update = self.updated_app(old).is_some_and(|updated| updated.has_config_of(new));
-        (is_update && !new.may_migrate_data()).then_some(UPDATE_ROLLBACK_MS)
+        (is_update && !new.may_migrate_data() && !self.supports(level::PROJECTS))
+            .then_some(UPDATE_ROLLBACK_MS)
     }
 }
 

@@ -325,6 +325,7 @@ impl State {
                 avoided: avoided.get(&instance.app_id).cloned().unwrap_or_default(),
                 preferred: affinities
                     .agent_of_followers(&app.id)
+                    .or_else(|| self.home_of(app).cloned())
                     .or_else(|| self.previous_agent(instance, app).cloned()),
                 ineligible: ineligible_for(app, instance.reservation.as_ref()),
                 placed: placements
@@ -384,6 +385,15 @@ impl State {
 }
 
 impl Instance {
+    /// Returns whether the task has failed and is not restarted.
+    pub fn has_failed(&self) -> bool {
+        self.completed && self.exit_code.is_some_and(|code| code != 0)
+    }
+
+    pub fn has_succeeded(&self) -> bool {
+        self.completed && !self.has_failed()
+    }
+
     /// Returns whether the instance should run but has not been scheduled yet.
     pub fn is_waiting(&self) -> bool {
         self.goal == Goal::Running && self.task.is_none() && !self.completed

@@ -123,6 +123,9 @@ pub struct State {
     pub backups: Option<super::BackupSchedule>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<super::RestoreRecord>,
+    /// Compose projects, by their group.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub projects: BTreeMap<GroupId, Arc<super::ProjectRecord>>,
     /// The number of tasks that have ended in each state.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ended_tasks: BTreeMap<super::MesosState, u64>,
@@ -216,6 +219,12 @@ pub struct LaunchDelay {
 }
 
 impl AppRecord {
+    /// Returns the most recent instance count that was not 0, or else 1.
+    pub fn last_count(&self) -> u32 {
+        let counts = self.versions.iter().chain([&self.app]).map(|app| app.instances);
+        counts.rev().find(|count| *count > 0).unwrap_or(1)
+    }
+
     /// Returns the definition for in-place modification.
     pub fn app_mut(&mut self) -> &mut App {
         Arc::make_mut(&mut self.app)

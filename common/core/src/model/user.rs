@@ -120,6 +120,7 @@ impl State {
             .retain(|_, deployment| deployment.affected().iter().all(is_app_visible));
         filtered.groups.retain(|id, _| is_group_visible(id));
         filtered.group_history.clear();
+        filtered.projects.retain(|id, _| is_visible(id.as_str()));
         filtered.secrets.retain(|name, _| is_visible(name));
         filtered.legacy_retained.retain(|_, retained| is_app_visible(&retained.app_id));
         filtered.jobs.retain(|name, _| is_app_visible(&name.path()));

@@ -5,8 +5,8 @@
 
 use super::{Offer, Policy, Reason, enrich_offers, place, without_reserved};
 use crate::model::{
-    AgentId, App, AppId, Demand, Goal, Ineligibility, Instance, InstanceId, PortRange, Reservation,
-    State, TaskPlacement,
+    AgentId, App, AppId, Demand, Goal, Ineligibility, Instance, InstanceId, PortRange, ProjectSpec,
+    Reservation, State, TaskPlacement, VolumeConflict,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,6 +54,61 @@ pub fn forecast_pending(state: &State, offers: Vec<Offer>, app: &App) -> Forecas
     simulate(state, offers, app, (retained, stopping), desired, ineligible)
 }
 
+/// Predicts where services would run once all their tasks, and those of the `removed` ones, have stopped. It
+/// ignores the obstacles that the deployment itself removes, such as a missing secret.
+pub fn forecast_project(
+    state: &State,
+    offers: Vec<Offer>,
+    spec: &ProjectSpec,
+    started: &[&App],
+    removed: &[&AppId],
+) -> super::Placement {
+    let ids = Vec::from_iter(started.iter().map(|app| &app.id).chain(removed.iter().copied()));
+    let mut offers = without_reserved(state, offers);
+    return_resources(
+        &mut offers,
+        &Vec::from_iter(ids.iter().flat_map(|id| state.instances_of(id))),
+    );
+    let mut demands = Vec::new();
+    for app in started {
+        let retained = state.retained_where(|_, id| *id == app.id);
+        let retained =
+            retained.values().map(|data| &data.reservation).filter(|held| state.fits(held, app));
+        let mut reservations = unused_reservations(state, app, &[]).chain(retained);
+        for number in 0..app.instances.min(INSTANCES_CONSIDERED_MAX) {
+            let reservation = reservations.next();
+            let mut ineligible = state.volume_conflicts(app, reservation);
+            ineligible.retain(|_, reason| {
+                !matches!(
+                    reason,
+                    Ineligibility::Volume(
+                        VolumeConflict::Busy { .. }
+                            | VolumeConflict::Writer { .. }
+                            | VolumeConflict::Sharer { .. }
+                    )
+                )
+            });
+            ineligible
+                .extend(state.draining.keys().map(|id| (id.clone(), Ineligibility::Draining)));
+            demands.push(Demand {
+                instance_id: InstanceId::compose(&app.id, &number.to_string()),
+                app,
+                reservation: reservation.and_then(|held| state.reserved_node(held)),
+                placed: Vec::new(),
+                placed_across_versions: None,
+                missing_secrets: Vec::new(),
+                ineligible,
+                avoided: BTreeMap::new(),
+                preferred: state.home_in(spec, app).cloned(),
+            });
+        }
+    }
+    // The services that have no choice of node go first.
+    demands.sort_by_key(|demand| demand.app.constraints.is_empty() && !demand.app.has_local_data());
+    let offers = enrich_offers(&state_without_replaced(state, &ids, &[]), offers, &demands);
+    place(&offers, &demands, &Policy::default())
+}
+
 fn simulate(
     state: &State,
     offers: Vec<Offer>,
@@ -90,7 +145,7 @@ fn simulate(
         .collect();
     exceed_quota(state, app, &replaced, &mut demands);
     let offers =
-        enrich_offers(&state_without_replaced(state, &app.id, &retained), offers, &demands);
+        enrich_offers(&state_without_replaced(state, &[&app.id], &retained), offers, &demands);
     let placement = place(&offers, &demands, &Policy::default());
     for decision in &placement.decisions {
         *forecast.placements.entry(decision.agent_id.clone()).or_default() += 1;
@@ -164,9 +219,9 @@ fn task_placements(state: &State, instances: &[&Instance]) -> Vec<TaskPlacement>
     tasks.into_iter().map(|task| state.place_of(task)).collect()
 }
 
-/// The part of the state on which ports depend, without the replaced instances of an app.
-fn state_without_replaced(state: &State, app_id: &AppId, retained: &[&Instance]) -> State {
-    let others = state.instances.values().filter(|i| i.app_id != *app_id);
+/// The part of the state on which ports depend, without the replaced instances of some apps.
+fn state_without_replaced(state: &State, apps: &[&AppId], retained: &[&Instance]) -> State {
+    let others = state.instances.values().filter(|i| !apps.contains(&&i.app_id));
     let instances = others.chain(retained.iter().copied());
     State {
         agents: state.agents.clone(),

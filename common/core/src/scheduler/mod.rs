@@ -17,7 +17,9 @@ mod volumes;
 pub use crate::command::InstancePlacement;
 pub(crate) use capacity_plan::{AgentFit, CapacityPlan};
 pub(crate) use constraint::field_value;
-pub use forecast::{Forecast, INSTANCES_CONSIDERED_MAX, forecast, forecast_pending};
+pub use forecast::{
+    Forecast, INSTANCES_CONSIDERED_MAX, forecast, forecast_pending, forecast_project,
+};
 pub use ports::{enrich_offers, with_fixed_ports};
 pub use reason::Reason;
 pub use reserved::without_reserved;

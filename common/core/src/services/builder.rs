@@ -1,7 +1,7 @@
 //! Keeps the services and network members up to date by recomputing only the apps that changed.
 
 use super::members::{self, Members};
-use super::ports::{self, PortOwners, oldest_version};
+use super::ports::{self, Claim, PortOwners, oldest_version};
 use super::{Service, ServicePort, backends, frameworks, networks};
 use crate::model::{AppId, FrameworkId, Ipv4Cidr, NetworkRecord, OwnerId, Scope, State, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ pub struct TableBuilder {
     pub members: Members,
     /// The inputs of port conflicts.
     ports: BTreeMap<AppId, Vec<ServicePort>>,
-    ages: BTreeMap<AppId, Time>,
+    claims: BTreeMap<AppId, Claim>,
     /// The ports of the apps that have lost a conflict.
     conflicts: BTreeMap<AppId, Vec<ServicePort>>,
     /// When an app's entry changes without a state change.
@@ -112,7 +112,7 @@ impl TableBuilder {
                 Arc::make_mut(route).since = oldest_version(state, id);
             }
             has_changed |= put(&mut self.ports, id, ports);
-            has_changed |= put(&mut self.ages, id, oldest_version(state, id));
+            has_changed |= put(&mut self.claims, id, Claim::of(state, id));
         }
         if !has_changed {
             return Vec::new();

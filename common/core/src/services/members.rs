@@ -107,6 +107,9 @@ impl MemberGroup {
                     let generated = [format!("{project}_{short}"), format!("{project}-{short}-1")];
                     names.extend(generated.map(|name| name.to_ascii_lowercase()));
                 }
+                if let Some((project, service)) = state.compose_names(app) {
+                    names.push(format!("{project}-{service}-1").to_ascii_lowercase());
+                }
                 names
             }
         };

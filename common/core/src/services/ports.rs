@@ -305,9 +305,27 @@ pub(crate) fn can_be_woken(app: &App) -> bool {
 pub(super) struct PortOwners<'a>(BTreeMap<(bool, u16), PortOwner<'a>>);
 
 struct PortOwner<'a> {
-    since: Time,
+    claim: Claim,
     app: &'a AppId,
     vip: Option<&'a Vip>,
+}
+
+/// The rank of an app among those that want a port. The lowest gets it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Claim {
+    /// As in Docker, a stopped service gives up its ports.
+    is_stopped: bool,
+    since: Time,
+}
+
+impl Claim {
+    pub fn of(state: &State, id: &AppId) -> Option<Claim> {
+        let app = &state.apps.get(id)?.app;
+        let is_stopped = app.instances == 0
+            && app.policy().has_docker_lifecycle()
+            && app.policy().idle_ms().is_none();
+        Some(Claim { is_stopped, since: oldest_version(state, id)? })
+    }
 }
 
 impl<'a> PortOwners<'a> {
@@ -316,7 +334,7 @@ impl<'a> PortOwners<'a> {
     pub fn of(state: &State, ports: &'a BTreeMap<AppId, Vec<ServicePort>>) -> PortOwners<'a> {
         let mut owners = PortOwners::default();
         for (app, ports) in ports {
-            let Some(since) = oldest_version(state, app) else { continue };
+            let Some(claim) = Claim::of(state, app) else { continue };
             for (port, number) in
                 ports.iter().flat_map(|port| port.numbers().map(move |n| (port, n)))
             {
@@ -326,9 +344,9 @@ impl<'a> PortOwners<'a> {
                 let vip = port.vips.iter().find(|vip| vip.port == number);
                 for udp in transports(port.protocol) {
                     let owner = owners.0.entry((udp, number));
-                    let owner = owner.or_insert(PortOwner { since, app, vip });
-                    if since < owner.since {
-                        *owner = PortOwner { since, app, vip };
+                    let owner = owner.or_insert(PortOwner { claim, app, vip });
+                    if claim < owner.claim {
+                        *owner = PortOwner { claim, app, vip };
                     }
                 }
             }

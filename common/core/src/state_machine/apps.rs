@@ -2,6 +2,7 @@
 
 use super::deployments::DEPLOYMENTS_MAX;
 use super::draft::{Draft, draft};
+use super::projects::{self, ProjectDeployment};
 use super::{groups, images, instances, retention, rollouts, scaling, scope, service_ports};
 use crate::command::{AppChange, GroupChange, Rejection};
 use crate::deploy;
@@ -25,6 +26,7 @@ pub(super) struct ChangeRequest<'a> {
     /// The deployment that this one rolls back. Its apps get their old configurations back instead
     /// of new ones, so tasks that still run those configurations are not replaced.
     pub rollback_of: Option<RollbackOf>,
+    pub project: Option<ProjectDeployment<'a>>,
 }
 
 /// The deployments that a change cancels, in addition to those whose locks a forced change
@@ -52,6 +54,7 @@ pub(super) fn change(
         force,
         unlocks,
         rollback_of: None,
+        project: None,
     };
     deploy_change(state, &request).map(|(_, events)| events)
 }
@@ -62,7 +65,13 @@ pub(super) fn deploy_change(
     request: &ChangeRequest<'_>,
 ) -> Result<(Time, Vec<Event>), Rejection> {
     let id = request.deployment_id;
-    let draft = resolved_draft(state, request.groups, request.apps, request.rollback_of.is_some())?;
+    let draft = resolved_draft(
+        state,
+        request.groups,
+        request.apps,
+        request.rollback_of.is_some(),
+        request.project,
+    )?;
     let changed = draft.changed(state);
     let replaces = request.unlocks.replaces.filter(|id| state.deployments.contains_key(id));
     let mut locks = state.locked_by(&changed);
@@ -94,6 +103,7 @@ pub(super) fn deploy_change(
             events.push(cancellation_event(id, deployment, request.rollback_of.as_ref()));
         }
     }
+    let images = projects::images_before(state, &draft);
     groups::record_history(state, &draft, &changed);
     groups::put(state, draft.groups);
     let touched: Vec<AppId> = draft.apps.keys().cloned().collect();
@@ -103,6 +113,7 @@ pub(super) fn deploy_change(
             None => remove(state, &id, &mut events),
         }
     }
+    projects::follow(state, &images, request.project);
     let (version, deployment) = (deployment.version, Arc::new(deployment));
     events.push(Event::DeploymentStarted {
         id: id.clone(),
@@ -136,6 +147,7 @@ fn resolved_draft(
     groups: &[GroupChange],
     apps: &[AppChange],
     restores: bool,
+    project: Option<ProjectDeployment<'_>>,
 ) -> Result<Draft, Rejection> {
     let mut draft = draft(state, groups, apps)?;
     service_ports::assign(state, &mut draft.apps)?;
@@ -145,6 +157,10 @@ fn resolved_draft(
         .values_mut()
         .flatten()
         .for_each(|app| scaling::raise_stale_instance_count(state, app));
+    if let Some((id, commit)) = project {
+        projects::check(state, &draft, id, commit)?;
+        projects::assign_digests(state, &mut draft, commit);
+    }
     draft.set_versions(state, restores);
     groups::stamp(state, &mut draft);
     Ok(draft)
@@ -159,7 +175,7 @@ pub fn preview(
     groups: &[GroupChange],
     apps: &[AppChange],
 ) -> Result<Plan, Rejection> {
-    let draft = resolved_draft(state, groups, apps, false)?;
+    let draft = resolved_draft(state, groups, apps, false, None)?;
     Ok(deployment(state, &DeploymentId::new(""), &draft, None)?.plan)
 }
 
@@ -171,8 +187,9 @@ pub fn preview_apps(
     state: &State,
     groups: &[GroupChange],
     apps: &[AppChange],
+    project: Option<ProjectDeployment<'_>>,
 ) -> Result<BTreeMap<AppId, Option<Arc<App>>>, Rejection> {
-    let draft = resolved_draft(state, groups, apps, false)?;
+    let draft = resolved_draft(state, groups, apps, false, project)?;
     deployment(state, &DeploymentId::new(""), &draft, None)?;
     Ok(draft.apps)
 }

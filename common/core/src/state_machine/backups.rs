@@ -110,6 +110,7 @@ fn add(state: &mut State, record: &RestoredRecord) {
             Arc::make_mut(space).insert(key.clone(), record.clone());
         }
         RestoredRecord::KeyIndex(index) => state.kv.skip_to(state.kv.next_index().max(*index)),
+        RestoredRecord::Project(id, project) => add_missing(&mut state.projects, id, project),
         RestoredRecord::Group(id, group) => add_missing(&mut state.groups, id, group),
         RestoredRecord::Volume(id, volume)
             if state.volume_named(&volume.name).is_none() && !state.volumes.contains_key(id) =>

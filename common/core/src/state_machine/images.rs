@@ -101,22 +101,25 @@ pub(super) fn assign_digests(state: &State, submitted: &mut Arc<App>) {
     };
     let own_version =
         record.and_then(|record| record.at_version(submitted.version)).filter(&mut continues);
-    let digests =
-        match own_version.or_else(|| record.map(|record| &*record.app).filter(&mut continues)) {
-            // An image update, or a restored definition.
-            _ if !requested.is_empty() && (own_version.is_some() || record.is_none()) => requested,
-            Some(stored) => stored.image_digests.clone(),
-            None => {
-                let digest = |name: String| {
-                    let current = || record?.app.image_digests.get(&name).map(String::as_str);
-                    let digest = state.pulled_digest(&name).or_else(current)?.to_string();
-                    let is_first =
-                        record.is_some_and(|record| record.first_pulls.get(&name) == Some(&digest));
-                    (!is_first).then_some((name, digest))
-                };
-                submitted.tagged_images().filter_map(digest).collect()
-            }
-        };
+    let digests = match own_version
+        .or_else(|| record.map(|record| &*record.app).filter(&mut continues))
+    {
+        // An image update, or a restored definition.
+        _ if !requested.is_empty() && (own_version.is_some() || record.is_none()) => requested,
+        Some(stored) => stored.image_digests.clone(),
+        None => {
+            let digest = |name: String| {
+                let current = || record?.app.image_digests.get(&name).map(String::as_str);
+                let tagged = state.pulled_digest(&name).or_else(current)?;
+                let digest =
+                    state.held_digest(&submitted.id, &name, tagged).unwrap_or(tagged).to_string();
+                let is_first =
+                    record.is_some_and(|record| record.first_pulls.get(&name) == Some(&digest));
+                (!is_first).then_some((name, digest))
+            };
+            submitted.tagged_images().filter_map(digest).collect()
+        }
+    };
     if submitted.image_digests != digests {
         Arc::make_mut(submitted).image_digests = digests;
     }

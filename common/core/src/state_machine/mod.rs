@@ -22,6 +22,7 @@ mod instances;
 mod jobs;
 mod membership;
 mod networks;
+mod projects;
 mod removal;
 mod resize;
 mod retention;
@@ -121,12 +122,13 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::Scale { deployment_id, app_id, version, instances, reason } => {
             scaling::scale(state, deployment_id, app_id, *version, (*instances, reason))
         }
-        Command::ChangeGroup { deployment_id, group, groups, apps, force, replaces } => {
+        Command::ChangeGroup { deployment_id, group, groups, apps, force, replaces, project } => {
             let (force, replaces) = (*force, replaces.as_ref());
             let unlocks = Unlocks { replaces, unchanged: false };
             let rollback_of = None;
+            let project = project.as_deref().map(|commit| (group, commit));
             let request =
-                ChangeRequest { deployment_id, groups, apps, force, unlocks, rollback_of };
+                ChangeRequest { deployment_id, groups, apps, force, unlocks, rollback_of, project };
             groups::change(state, group, &request)
         }
         Command::EnforceRole { group, enforce } => groups::enforce_role(state, group, *enforce),
@@ -190,6 +192,10 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::RemoveNetwork { name } => networks::remove(state, name),
         Command::CheckTunnels => Ok(networks::check_tunnels(state)),
         Command::ChangeVolume(change) => Ok(volumes::change(state, change)?),
+        Command::ChangeProject { id, change } => {
+            projects::change(state, id, change)?;
+            Ok(Vec::new())
+        }
         Command::ChangeBackups(change) => backups::change(state, change),
         Command::ChangeFramework { id, change } => Ok(frameworks::change(state, id, change)?),
         Command::PutRole { name, settings } => {

@@ -43,6 +43,7 @@ pub(super) fn roll_back(
         })
         .collect();
     let request = ChangeRequest {
+        project: None,
         deployment_id,
         groups: &groups,
         apps: &apps,

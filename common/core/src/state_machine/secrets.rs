@@ -3,7 +3,8 @@
 
 use crate::command::Rejection;
 use crate::event::Event;
-use crate::model::{DataKey, NodeId, Sealed, SecretRecord, State};
+use crate::model::{DataKey, NodeId, Sealed, SecretRecord, State, is_contents_secret};
+use std::collections::BTreeMap;
 
 /// Maximum number of secrets.
 pub const SECRETS_MAX: u32 = 1000;
@@ -34,18 +35,42 @@ pub(super) fn put(
     key_id: &str,
     value: &Sealed,
 ) -> Result<Vec<Event>, Rejection> {
-    if state.data_key.as_ref().is_none_or(|existing| existing.id != key_id) {
+    check(state, key_id, &[(name, value)].into())?;
+    insert(state, name, value);
+    Ok(Vec::new())
+}
+
+pub(super) fn contents_bytes(state: &State) -> usize {
+    let contents = state.secrets.iter().filter(|(name, _)| is_contents_secret(name));
+    contents.map(|(_, record)| record.value.0.len()).sum()
+}
+
+/// Checks that these secrets can be stored together. The contents of revisions have a limit of their own.
+pub(super) fn check(
+    state: &State,
+    key_id: &str,
+    new: &BTreeMap<&str, &Sealed>,
+) -> Result<(), Rejection> {
+    if !new.is_empty() && state.data_key.as_ref().is_none_or(|existing| existing.id != key_id) {
         return Err(Rejection::OtherDataKey);
     }
-    let others = state.secrets.iter().filter(|(existing, _)| *existing != name);
-    let (count, bytes) = others
-        .fold((1, value.0.len() as u64), |(n, b), (_, s)| (n + 1, b + s.value.0.len() as u64));
+    let mut all = BTreeMap::from_iter(
+        state.secrets.iter().map(|(name, record)| (name.as_str(), &record.value)),
+    );
+    all.extend(new);
+    all.retain(|name, _| !is_contents_secret(name));
+    let count = u32::try_from(all.len()).unwrap_or(u32::MAX);
+    let bytes: u64 = all.values().map(|value| value.0.len() as u64).sum();
     if count > SECRETS_MAX {
         return Err(Rejection::SecretsFull { max: SECRETS_MAX });
     }
     if bytes > SECRETS_BYTES_MAX {
         return Err(Rejection::SecretsTooLarge { max_bytes: SECRETS_BYTES_MAX });
     }
+    Ok(())
+}
+
+pub(super) fn insert(state: &mut State, name: &str, value: &Sealed) {
     let now = state.now;
     let record = state.secrets.entry(name.to_string()).or_insert_with(|| SecretRecord {
         value: value.clone(),
@@ -56,7 +81,6 @@ pub(super) fn put(
     record.value = value.clone();
     record.version += 1;
     record.changed_at = now;
-    Ok(Vec::new())
 }
 
 pub(super) fn remove(state: &mut State, name: &str) -> Result<Vec<Event>, Rejection> {

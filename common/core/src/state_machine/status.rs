@@ -6,8 +6,8 @@ use crate::event::Event;
 use crate::level;
 use crate::model::{
     AgentId, App, AppId, BackoffStrategy, ExitReason, Goal, HealthCheck, HealthResult, Instance,
-    InstanceId, MesosState, State, Task, TaskContainer, TaskExit, TaskFailure, TaskId, TaskState,
-    TaskStatus, Time,
+    InstanceId, MesosState, ReadyWhen, RestartPolicy, State, Task, TaskContainer, TaskExit,
+    TaskFailure, TaskId, TaskState, TaskStatus, Time,
 };
 
 pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
@@ -179,9 +179,22 @@ fn handle_exit(
     else {
         return instances::retire(state, id, events);
     };
-    if task.state == TaskState::Finished && completes(state, app) {
+    let has_failed_for_good = task.state == TaskState::Failed
+        && matches!(
+            status.reason,
+            Some(ExitReason::Exited | ExitReason::Signaled | ExitReason::OutOfMemory)
+        )
+        && app.policy().restart() == RestartPolicy::Never
+        && state.supports(level::PROJECTS);
+    if has_failed_for_good {
         if let Some(instance) = state.instances.get_mut(id) {
             instance.completed = true;
+            instance.exit_code = status.exit_code.or(Some(1));
+        }
+    } else if task.state == TaskState::Finished && completes(state, app) {
+        if let Some(instance) = state.instances.get_mut(id) {
+            instance.completed = true;
+            instance.exit_code.take_if(|code| *code != 0);
         }
     } else if task.state.delays_launch() {
         let (strategy, is_stable_version) = (app.backoff, is_stable && !record.is_current(version));
@@ -190,7 +203,11 @@ fn handle_exit(
 }
 
 fn completes(state: &State, app: &App) -> bool {
-    state.supports(level::VOLUMES) && app.policy().runs_to_completion()
+    // Earlier versions ignore `never`.
+    let is_known = app.policy().restart() != RestartPolicy::Never
+        || state.supports(level::PROJECTS)
+        || app.policy().ready_when() == ReadyWhen::Completed;
+    state.supports(level::VOLUMES) && app.policy().runs_to_completion() && is_known
 }
 
 /// Delays the next launch. With `is_stable_version`, only launches of a rollout's stable version

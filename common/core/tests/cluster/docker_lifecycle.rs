@@ -3,6 +3,7 @@
 use crate::harness::{TestCluster, app};
 use crate::networks::{cluster_of, deploy, on};
 use bramble_core::command::{AppChange, Command};
+use bramble_core::deploy::conclude_updates;
 use bramble_core::model::*;
 use bramble_core::scheduler::forecast_pending;
 
@@ -117,11 +118,36 @@ fn only_an_update_changes_the_digest_and_it_can_be_rolled_back() {
 
     let updated =
         cluster.state.updated_app(&cluster.stored("/web").app).expect("the tag has moved");
+    let previous = cluster.stored("/web").app.version;
+    let digests = updated.image_digests.clone();
     let id = cluster.update(updated);
+    let started_at = cluster.stored("/web").app.version;
+    let watch = Some(UpdateWatch {
+        deployment_id: id.clone(),
+        started_at,
+        timeout_ms: UPDATE_ROLLBACK_MS,
+        always_rolls_back: false,
+        outcome: None,
+    });
+    let last = Some(ImageUpdate { previous, digests, snapshots: <_>::default(), watch });
+    cluster.must(Command::RecordUpdates {
+        app_id: AppId::new("/web"),
+        updates: ImageUpdates { last, ..<_>::default() },
+    });
     assert_eq!(digest(&cluster).as_deref(), Some("two"));
     // The new tasks never start.
     cluster.settle();
-    cluster.clock += 2 * UPDATE_ROLLBACK_MS;
+    assert!(
+        conclude_updates(&cluster.state, started_at.plus_ms(UPDATE_ROLLBACK_MS), &mut cluster.ids)
+            .is_empty()
+    );
+    for command in conclude_updates(
+        &cluster.state,
+        started_at.plus_ms(UPDATE_ROLLBACK_MS + 1),
+        &mut cluster.ids,
+    ) {
+        cluster.must(command);
+    }
     cluster.settle();
     assert!(!cluster.state.deployments.contains_key(&id));
     assert_eq!(digest(&cluster).as_deref(), Some("one"));

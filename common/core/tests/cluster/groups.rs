@@ -36,7 +36,15 @@ fn change(
     cluster.clock += 1;
     let group = GroupId::root();
     let (force, replaces) = (false, None);
-    cluster.apply(Command::ChangeGroup { deployment_id, group, groups, apps, force, replaces })
+    cluster.apply(Command::ChangeGroup {
+        deployment_id,
+        group,
+        groups,
+        apps,
+        force,
+        replaces,
+        project: None,
+    })
 }
 
 fn groups(cluster: &TestCluster) -> String {
@@ -155,6 +163,7 @@ fn a_rolled_back_deployment_ends_and_locks_nothing() {
     let first = cluster.state.deployments.keys().next().expect("under way").clone();
     let other = cluster.create(app("/x", 1));
     let rollback = |groups: Vec<GroupChange>, apps: Vec<AppChange>, n: u8| Command::ChangeGroup {
+        project: None,
         deployment_id: DeploymentId::new(format!("back{n}")),
         group: GroupId::root(),
         groups,

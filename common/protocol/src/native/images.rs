@@ -81,6 +81,9 @@ pub struct ResolvedImage {
     pub digest: Option<String>,
     /// The paths that the image declares as volumes.
     pub volumes: Vec<String>,
+    /// The TCP ports that the image exposes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<u16>,
     /// Why the image could not be resolved.
     pub error: Option<String>,
 }
@@ -110,20 +113,42 @@ pub struct AppImage {
     pub loaded: bool,
     /// Whether another image was loaded under the name after a task of the app had started.
     pub reloaded: bool,
+    /// The app's last update.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub update: Option<UpdateView>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UpdateView {
+    pub deployment_id: String,
+    pub state: UpdateState,
+    /// Names the app that has failed, which may be another one of the same deployment.
+    pub failure: Option<String>,
+    pub previous_version: String,
+    pub may_migrate_data: bool,
+    pub restore_commands: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum UpdateState {
+    Running,
+    Succeeded,
+    Superseded,
+    Failed,
+    RolledBack,
 }
 
 impl AppImage {
-    /// Returns whether the cluster has pulled a newer image than the app runs.
+    /// Returns whether the cluster has pulled a newer image than the app runs. An unknown digest is not current.
     pub fn is_outdated(&self) -> bool {
-        self.digest
-            .as_ref()
-            .zip(self.pulled_digest.as_ref())
-            .is_some_and(|(own, pulled)| own != pulled)
+        self.pulled_digest.is_some() && self.digest != self.pulled_digest
     }
 }
 
 /// The response to `POST /v1/bramble/updates/{app}`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StartedUpdate {
     pub deployment_id: String,

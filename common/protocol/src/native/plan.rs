@@ -37,6 +37,12 @@ pub struct PlannedChange {
     /// The named volumes that the app mounts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub named_volumes: Vec<String>,
+    /// The digest that the image runs with, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
+    /// The nodes on which a project's service is expected to run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -63,6 +63,14 @@ pub struct VolumeView {
 }
 
 impl VolumeView {
+    /// Earlier versions did not label such volumes.
+    pub fn copies_local_path(&self) -> bool {
+        let name = self.display_name();
+        self.labels.contains_key(bramble_core::model::VOLUME_LABEL_LOCAL_PATH)
+            || name.contains("_local-")
+            || name.ends_with("_local")
+    }
+
     /// Returns the name of a named volume, and the id of any other.
     pub fn display_name(&self) -> &str {
         self.name.as_deref().filter(|_| self.named).unwrap_or(&self.id)

@@ -65,7 +65,7 @@ operations! {
         POST ExecInTask: Operate Stream ?(
             arg: Vec<String>, tty: bool, rows: Option<u16>, columns: Option<u16>, user: Option<String>,
             env: Vec<String>, workdir: Option<String>, builtin: Option<String>, path: Option<String>,
-            name: Option<String>
+            name: Option<String>, bulk: bool
         ) => 101 Empty;
     }
     "/v1/bramble/deployments" () Leader {
@@ -103,8 +103,46 @@ operations! {
         GET ListAppImages: View => 200 Vec<AppImage>;
     }
     "/v1/bramble/updates/{app+}" (app) Leader {
-        /// Update an app to the images that were pulled or loaded last
-        POST UpdateAppImages: Operate ?(force: bool) => 200 StartedUpdate;
+        /// Update an app, or those of a group, to the images that were pulled or loaded last
+        POST UpdateAppImages: Operate ?(
+            force: bool, pull: bool, rollback: bool, timeout: Option<u64>
+        ) => 200 StartedUpdate;
+    }
+    "/v1/bramble/projects" () Leader {
+        /// List the records of Compose projects
+        GET ListProjects: View => 200 Projects;
+    }
+    "/v1/bramble/projects/{project}" (project) Leader {
+        /// Deploy a project's planned definitions
+        PUT ApplyProject: Operate ?(force: bool, dry_run: bool), ProjectRequest => 200 ProjectPlan;
+        /// Change a project's record
+        PATCH ChangeProject: Operate, ProjectPatch => 204 Empty;
+        /// Remove the record and the secrets of a project that has no services
+        DELETE RemoveProject: Operate => 204 Empty;
+    }
+    "/v1/bramble/projects/{project}/source" (project) Leader {
+        /// Get a project's files and variables
+        GET GetProjectSource: Operate ?(revision: Option<u64>) => 200 StoredSource;
+        /// Plan and deploy a project from its files and variables
+        PUT EditProject: Operate ?(force: bool, dry_run: bool), SourceEdit => 200 ProjectPlan;
+    }
+    "/v1/bramble/projects/{project}/rollback" (project) Leader {
+        /// Deploy an earlier revision of a project
+        POST RollBackProject: Operate ?(
+            revision: Option<u64>, allow_volumes: bool, unchecked: bool, force: bool, dry_run: bool
+        ) => 200 ProjectPlan;
+    }
+    "/v1/bramble/projects/{project}/images" (project) Leader, Streamed {
+        /// List the images that are private to a project
+        GET ListProjectImages: Operate Stream => 200 Vec<ImageView>;
+        /// Load an image under a private name
+        POST LoadProjectImage: Operate Stream ?(name: String), Binary => 200 Lines<LoadLine>;
+        /// Remove a private image
+        DELETE RemoveProjectImage: Operate ?(name: String) => 200 RemovedImages;
+    }
+    "/v1/bramble/containers" () Leader {
+        /// List instances with their Docker names and IDs
+        GET ListContainers: View ?(name: Option<String>) => 200 Vec<ContainerView>;
     }
     "/v1/bramble/volumes" () Leader {
         /// List volumes
@@ -314,7 +352,9 @@ operations! {
     }
     "/v1/bramble/translate" () Leader {
         /// Translate a Compose file or a docker run command
-        POST Translate: Own ?(project: Option<String>, dry_run: bool), Text => 200 TranslatedDefinition;
+        POST Translate: Own ?(
+            project: Option<String>, require_images: bool, dry_run: bool
+        ), Text => 200 TranslatedDefinition;
     }
     "/v1/bramble/usage" () Leader {
         /// Get the resource usage of nodes and tasks

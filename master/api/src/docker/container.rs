@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 const SHORT_ID_CHARS: usize = 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Status {
+pub(crate) enum Status {
     Created,
     Running,
     Restarting,
@@ -35,7 +35,7 @@ impl Status {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Container<'a> {
+pub(crate) struct Container<'a> {
     pub state: &'a State,
     pub instance: &'a Instance,
     pub app: &'a App,
@@ -95,6 +95,9 @@ impl<'a> Container<'a> {
         if found.is_empty() {
             found.extend(Self::all(state).filter(|container| container.name() == name));
         }
+        if found.is_empty() {
+            found.extend(Self::all(state).filter(|container| container.has_alias(name)));
+        }
         if found.is_empty() && is_id(name) {
             found = by_id();
         }
@@ -113,10 +116,45 @@ impl<'a> Container<'a> {
 
     /// Returns the name that Compose would choose. Only an app's single instance can have it without a suffix.
     pub fn name(&self) -> String {
+        self.name_from(self.compose_name())
+    }
+
+    fn compose_name(&self) -> Option<String> {
+        self.state.compose_names(self.app).map(|(project, service)| format!("{project}-{service}"))
+    }
+
+    /// Accepts the name that earlier versions made from the app's ID, a task's ID, and a replica's number.
+    fn has_alias(&self, name: &str) -> bool {
+        let is_replica = |base: String| {
+            let number = name
+                .strip_prefix(&base)
+                .and_then(|rest| rest.strip_prefix('-')?.parse::<usize>().ok()?.checked_sub(1));
+            let mut replicas = self
+                .state
+                .instances_of(&self.app.id)
+                .filter(|instance| instance.goal == Goal::Running);
+            number
+                .and_then(|index| replicas.nth(index))
+                .is_some_and(|replica| replica.id == self.instance.id)
+        };
+        self.name_from(None) == name
+            || self.last_run().is_some_and(|(task, _)| task.as_str() == name)
+            || self.compose_name().is_some_and(is_replica)
+    }
+
+    /// Returns whether a text matches only as the start of the ID, as a word such as `db` can by chance.
+    pub fn is_short_id(&self, text: &str) -> bool {
+        text.len() < SHORT_ID_CHARS && self.id().starts_with(text) && self.name() != text
+    }
+
+    fn name_from(&self, spelling: Option<String>) -> String {
         let current = self.state.apps.get(&self.app.id).map_or(self.app, |record| &record.app);
         let own = current.policy().container_name();
         let parts = self.app.id.segments().chain(self.member.map(|member| member.name.as_str()));
-        let base = own.map_or_else(|| parts.collect::<Vec<_>>().join("-"), str::to_string);
+        let base = own
+            .map(String::from)
+            .or(spelling)
+            .unwrap_or_else(|| parts.collect::<Vec<_>>().join("-"));
         let base = base.replace(|c: char| !c.is_ascii_alphanumeric() && !"_.-".contains(c), "");
         let rank = |instance: &Instance| {
             (instance.goal != Goal::Running, instance.version, instance.id.clone())

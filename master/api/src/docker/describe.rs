@@ -3,10 +3,14 @@
 
 use super::container::{Container, Status, hash, id_of};
 use super::labels;
-use bramble_core::model::{ExitReason, ExternalSource, PodCommand, Time, Volume, VolumeMode};
+use bramble_core::model::{
+    ExitReason, ExternalSource, PodCommand, RestartPolicy, ServiceAccess, Time, Volume, VolumeMode,
+};
+use bramble_protocol::native::{ContainerPort, ContainerView};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
 /// The zero value of Go's time.
 pub(super) const NEVER: &str = "0001-01-01T00:00:00Z";
@@ -54,12 +58,14 @@ struct Endpoint {
 }
 
 pub(super) fn summary(container: &Container<'_>, now: Time) -> Summary {
-    let ports = ports(container).into_iter().map(|(private, protocol, public)| match public {
-        Some(public) => {
-            json!({"PrivatePort": private, "Type": protocol, "IP": "0.0.0.0", "PublicPort": public})
-        }
-        None => json!({"PrivatePort": private, "Type": protocol}),
-    });
+    let ports = ports(container).into_iter().map(
+        |ContainerPort { port, protocol, published, address }| match published {
+            Some(public) => {
+                json!({"PrivatePort": port, "Type": protocol, "IP": address, "PublicPort": public})
+            }
+            None => json!({"PrivatePort": port, "Type": protocol}),
+        },
+    );
     Summary {
         id: container.id(),
         names: [format!("/{}", container.name())],
@@ -79,17 +85,22 @@ pub(super) fn summary(container: &Container<'_>, now: Time) -> Summary {
 
 pub(super) fn details(container: &Container<'_>) -> Value {
     let (mut bindings, mut exposed) = (Map::new(), Map::new());
-    for (private, protocol, public) in ports(container) {
+    for ContainerPort { port: private, protocol, published: public, address } in ports(container) {
         let key = format!("{private}/{protocol}");
         let binding = bindings.entry(&key).or_insert(Value::Null);
         if let Some(public) = public.filter(|_| binding.is_null()) {
-            *binding = json!([{"HostIp": "0.0.0.0", "HostPort": public.to_string()}]);
+            *binding = json!([{"HostIp": address, "HostPort": public.to_string()}]);
         }
         exposed.insert(key, json!({}));
     }
     let ((cpus_milli, mem_bytes), app) = (container.limits(), container.app);
     let restarts = container.instance.incarnation.saturating_sub(1)
         + container.task().map_or(0, |task| task.restarts);
+    let restart_policy = match app.policy().restart() {
+        RestartPolicy::Never => "no",
+        _ if app.policy().runs_to_completion() => "on-failure",
+        _ => "always",
+    };
     let on_host = container.task().filter(|_| app.is_host_network()).map(|task| task.host.clone());
     let hostname = app
         .docker_parameters()
@@ -103,16 +114,36 @@ pub(super) fn details(container: &Container<'_>) -> Value {
         // Logs are always multiplexed, which clients expect only without a terminal.
         "Config": {
             "Hostname": hostname, "Image": container.image(), "Labels": labels::of(container), "Tty": false,
-            "Cmd": [], "Env": [], "ExposedPorts": exposed,
+            "Cmd": [program(container)], "Env": [], "ExposedPorts": exposed,
         },
         "HostConfig": {
             "NetworkMode": network_mode(container), "Memory": mem_bytes.unwrap_or(0),
             "NanoCpus": cpus_milli.unwrap_or(0).saturating_mul(1_000_000), "PortBindings": bindings,
             "LogConfig": {"Type": "local", "Config": {}},
-            "RestartPolicy": {"Name": if app.policy().runs_to_completion() { "on-failure" } else { "always" }},
+            "RestartPolicy": {"Name": restart_policy},
         },
         "NetworkSettings": {"Ports": bindings, "Networks": networks(container)},
     })
+}
+
+pub(super) fn view(container: &Container<'_>, now: Time) -> ContainerView {
+    let mut labels = labels::of(container);
+    let mut label = |name: &str| labels.remove(name).unwrap_or_default();
+    ContainerView {
+        id: container.id(),
+        name: container.name(),
+        app: container.app.id.to_string(),
+        project: label(bramble_core::model::LABEL_PROJECT),
+        service: label("com.docker.compose.service"),
+        image: container.image().into(),
+        image_id: container.image_id(),
+        state: container.status().as_str().into(),
+        status: status_text(container, now),
+        health: container.health().unwrap_or_default().into(),
+        node: label("bramble.node"),
+        exit_code: if container.status() == Status::Running { 0 } else { container.exit_code() },
+        ports: ports(container),
+    }
 }
 
 fn state(container: &Container<'_>) -> Value {
@@ -189,7 +220,7 @@ fn program(container: &Container<'_>) -> String {
 }
 
 /// Returns each container port with its protocol and its host port. On the host network, Docker has none.
-fn ports(container: &Container<'_>) -> Vec<(u16, &'static str, Option<u16>)> {
+fn ports(container: &Container<'_>) -> Vec<ContainerPort> {
     let (app, allocated) = (container.app, container.task().map_or(&[][..], |task| &task.ports));
     if app.is_host_network() {
         return Vec::new();
@@ -204,12 +235,25 @@ fn ports(container: &Container<'_>) -> Vec<(u16, &'static str, Option<u16>)> {
         }
     };
     let (mut host_ports, mut ports) = (allocated.iter().copied(), Vec::new());
-    for ((owner, protocol, host_port), private) in
-        definitions.into_iter().zip(app.listen_ports(allocated))
+    for (index, ((owner, protocol, host_port), port)) in
+        definitions.into_iter().zip(app.listen_ports(allocated)).enumerate()
     {
-        let public = host_port.and_then(|_| host_ports.next());
+        let bound = app.port_mappings().get(index).and_then(|mapping| {
+            let policy = app.policy().for_port(index, &mapping.labels);
+            let loopback = (host_port.is_none()
+                && policy.service() == Some(ServiceAccess::Cluster))
+            .then_some(Ipv4Addr::LOCALHOST);
+            Some((policy.bind_addresses().first().copied().or(loopback)?, mapping.service_port))
+        });
+        let published = bound.map(|(_, port)| port).or(host_port.and_then(|_| host_ports.next()));
+        let address = bound.map_or(Ipv4Addr::UNSPECIFIED, |(address, _)| address);
         if owner == container.member.map(|member| &member.name) {
-            ports.extend(protocol.as_str().split(',').map(|protocol| (private, protocol, public)));
+            ports.extend(protocol.as_str().split(',').map(|protocol| ContainerPort {
+                port,
+                protocol: protocol.into(),
+                published,
+                address: address.to_string(),
+            }));
         }
     }
     ports

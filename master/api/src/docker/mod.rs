@@ -1,11 +1,13 @@
 //! A read-only subset of the Docker Engine API, in which the cluster appears as one host
 //! (docs/guides/docker-socket.md). It stores nothing: every response comes from the state or from an agent.
 
-mod container;
+pub(super) mod container;
 mod describe;
 mod events;
+pub(super) mod images;
 mod labels;
 mod logs;
+pub(super) mod networks;
 mod parameters;
 mod refusal;
 mod stats;
@@ -97,9 +99,13 @@ fn matches(filters: &Filters, container: &Container<'_>) -> bool {
         && filters.any("health", |health| container.health().unwrap_or("none") == health)
         && filters.any("ancestor", |image| container.has_image(image))
         && filters.any("network", |name| {
-            container.networks().iter().any(|network| network.network == name)
+            container
+                .networks()
+                .iter()
+                .any(|network| network.network == name || container::hash(&network.network) == name)
         })
-        && filters.labels(|| labels::of(container))
+        && (filters.labels(|| labels::of(container))
+            || filters.labels(|| labels::respelled(container)))
 }
 
 /// `GET containers/{name}/json`.
@@ -109,4 +115,19 @@ pub(super) fn inspect(call: &RequestContext, name: &str) -> Result<Reply, ApiErr
         .store
         .read(|state| Container::find(state, name).map(|found| describe::details(&found)))?;
     Ok(reply::json(StatusCode::OK, &details))
+}
+
+/// Lists all containers, or the one with a name or an ID, for bramble's own clients.
+pub(super) fn views(call: &RequestContext, name: Option<&str>) -> Result<Reply, ApiError> {
+    let now = call.api().store.now();
+    let views: Vec<_> = call.api().store.read(|state| {
+        let found = match name {
+            Some(name) => Vec::from_iter(
+                Container::find(state, name).ok().filter(|found| !found.is_short_id(name)),
+            ),
+            None => Container::all(state).collect(),
+        };
+        found.iter().map(|container| describe::view(container, now)).collect()
+    });
+    Ok(reply::json(StatusCode::OK, &views))
 }

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 const ROWS: u16 = 24;
 const COLUMNS: u16 = 80;
 /// Size of the input buffer in bytes.
-const INPUT_BYTES: usize = 16 * 1024;
+const BUFFER_BYTES: usize = 64 * 1024;
 
 pub(crate) async fn exec(
     call: &RequestContext,
@@ -95,7 +95,7 @@ pub(super) async fn begin(
         tty: op.tty,
         rows: op.rows.unwrap_or(ROWS),
         columns: op.columns.unwrap_or(COLUMNS),
-        bulk: options.builtin.is_some(),
+        bulk: op.bulk || options.builtin.is_some(),
         options,
     };
     Ok((permit, open(call.api(), &target.agent_id, request).await?))
@@ -143,10 +143,11 @@ async fn relay(
     let result = {
         let input = forward_input(&mut from_client, &mut agent.send);
         tokio::pin!(input);
+        let mut output = tokio::io::BufReader::with_capacity(BUFFER_BYTES, &mut agent.receive);
         tokio::select! {
             () = stop.cancelled() => Ok(()),
             () = &mut input => Ok(()),
-            output_result = tokio::io::copy(&mut agent.receive, &mut to_client) => {
+            output_result = tokio::io::copy_buf(&mut output, &mut to_client) => {
                 to_client.shutdown().await?;
                 // Closing a socket with unread input resets the connection, and the client could
                 // lose the exit code. Keep reading until the client has received the code and
@@ -167,7 +168,7 @@ async fn forward_input(
     client: &mut (impl AsyncRead + Unpin),
     command: &mut (impl AsyncWrite + Unpin),
 ) {
-    let mut buffer = vec![0; INPUT_BYTES];
+    let mut buffer = vec![0; BUFFER_BYTES];
     let mut writable = true;
     while let Ok(count @ 1..) = client.read(&mut buffer).await {
         // A command that has exited accepts no more input, but its output may still be in transit.

@@ -6,12 +6,14 @@ use crate::change;
 use crate::error::ApiError;
 use crate::transport::reply::{self, Reply};
 use axum::body::Body;
-use bramble_core::command::{AppChange, Rejection};
+use bramble_core::command::{AppChange, Command, Rejection};
 use bramble_core::level;
-use bramble_core::model::{App, AppId, State};
-use bramble_master::image_updates::{prepare, resolve_all};
+use bramble_core::model::{App, AppId, AppRecord, GroupId, State, UpdateOutcome};
+use bramble_core::scaling::is_preemptible;
+use bramble_master::image_updates::{self, new_watch, prepare, resolve_all};
 use bramble_master::propose::ProposeError;
-use bramble_protocol::native::{AppImage, PullRequest, StartedUpdate};
+use bramble_protocol::native::{AppImage, PullRequest, StartedUpdate, UpdateState, UpdateView};
+use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use http::StatusCode;
 
@@ -50,40 +52,94 @@ fn view(state: &State, app: &App, image: String) -> AppImage {
         pulled_digest: state.pulled_digest(&image).map(str::to_string),
         loaded: loaded_at.is_some(),
         reloaded: loaded_at.is_some_and(|at| tasks.any(|started_at| started_at < at)),
+        update: state.apps.get(&app.id).and_then(update_view),
         image,
     }
 }
 
-/// `POST updates/{app}?force=`: deploys the digests that were pulled last, or else restarts the app, which
-/// gives it the images that were loaded last.
+fn update_view(record: &AppRecord) -> Option<UpdateView> {
+    let update = record.updates.last.as_ref()?;
+    let watch = update.watch.as_ref()?;
+    let (state, failure) = match &watch.outcome {
+        None => (UpdateState::Running, None),
+        Some(UpdateOutcome::Succeeded) => (UpdateState::Succeeded, None),
+        Some(UpdateOutcome::Superseded) => (UpdateState::Superseded, None),
+        Some(UpdateOutcome::Failed { app, failure, is_rolled_back }) => (
+            if *is_rolled_back { UpdateState::RolledBack } else { UpdateState::Failed },
+            Some(format!("{app}: {failure}")),
+        ),
+    };
+    Some(UpdateView {
+        deployment_id: watch.deployment_id.to_string(),
+        state,
+        failure,
+        previous_version: timestamp::format(update.previous),
+        may_migrate_data: record.app.may_migrate_data(),
+        restore_commands: update.data_commands().collect(),
+    })
+}
+
+/// Deploys the digests that were pulled last, and restarts the apps whose image was loaded again. A single app
+/// restarts in any case.
 pub(crate) async fn update(
     call: &RequestContext,
     id: &AppId,
-    force: bool,
+    op: &op::UpdateAppImages,
 ) -> Result<Reply, ApiError> {
     call.require_level(level::DOCKER_LIFECYCLE, FEATURES)?;
+    let leader = call.api().leader()?;
+    let group = GroupId::new(id.as_str());
+    let selected = |state: &State| {
+        let records = state
+            .apps
+            .get(id)
+            .into_iter()
+            .chain(state.apps_below(&group).map(|(_, record)| record));
+        Vec::from_iter(records.map(|record| record.app.clone()))
+    };
+    if op.pull {
+        image_updates::pull(&leader, &leader.store.read(selected)).await?;
+    }
     let _guard = call.shared.edit_locks.lock_all().await;
-    let found = call.api().store.read(|state| {
-        let app = &state.apps.get(id).ok_or_else(|| Rejection::AppUnknown(id.clone()))?.app;
-        let locks = state.locked_by([id]);
-        let is_free = force || locks.is_empty();
-        is_free.then(|| (app.clone(), state.updated_app(app))).ok_or(Rejection::Locked(locks))
+    let outdated = leader.store.read(|state| {
+        let mut apps = Some(selected(state))
+            .filter(|apps| !apps.is_empty())
+            .ok_or_else(|| Rejection::AppUnknown(id.clone()))?;
+        apps.retain(|app| {
+            app.id == *id
+                || state.updated_app(app).is_some()
+                || app.tagged_images().any(|image| view(state, app, image).reloaded)
+        });
+        let locks = state.locked_by(apps.iter().map(|app| &app.id));
+        let is_free = op.force || locks.iter().all(|id| is_preemptible(state, id));
+        is_free
+            .then(|| Vec::from_iter(apps.into_iter().map(|app| (state.updated_app(&app), app))))
+            .ok_or(Rejection::Locked(locks))
     });
-    let (app, updated) = found.map_err(ProposeError::Rejected)?;
-    let (change, update) = match updated {
-        Some(updated) => {
-            let (change, update) = prepare(&call.api().leader()?, updated).await?;
-            (change, Some(update))
-        }
-        None => (AppChange::Restart(id.clone()), None),
+    let mut watch = new_watch(&leader);
+    watch.always_rolls_back = op.rollback;
+    watch.timeout_ms = op.timeout.map_or(watch.timeout_ms, |seconds| seconds.saturating_mul(1000));
+    let mut response =
+        StartedUpdate { deployment_id: watch.deployment_id.to_string(), ..<_>::default() };
+    let mut changes = Vec::new();
+    for (updated, app) in outdated.map_err(ProposeError::Rejected)? {
+        response.may_migrate_data |= app.may_migrate_data();
+        let Some(updated) = updated else {
+            changes.push(AppChange::Restart(app.id.clone()));
+            continue;
+        };
+        let (change, update) = prepare(&leader, updated, Some(&watch)).await?;
+        response.previous_version = (app.id == *id).then(|| timestamp::format(update.previous));
+        response.restore_commands.extend(update.data_commands());
+        changes.push(change);
+    }
+    let command = Command::ChangeApps {
+        deployment_id: watch.deployment_id.clone(),
+        changes,
+        force: op.force,
     };
-    let started = change::change_app(call, change, force).await?;
-    let response = StartedUpdate {
-        deployment_id: started.id.to_string(),
-        version: timestamp::format(started.version),
-        previous_version: update.as_ref().map(|update| timestamp::format(update.previous)),
-        may_migrate_data: app.may_migrate_data(),
-        restore_commands: update.iter().flat_map(|update| update.data_commands()).collect(),
-    };
+    let committed = change::commit_for(call, command, true).await?;
+    response.version =
+        timestamp::format(change::started(call.api(), watch.deployment_id, &committed).version);
     Ok(reply::json(StatusCode::OK, &response))
 }

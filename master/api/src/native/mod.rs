@@ -20,6 +20,8 @@ mod network_settings;
 pub(super) mod networks;
 pub(super) mod os;
 mod plan;
+mod planning;
+pub(super) mod projects;
 mod secrets;
 pub(super) mod settings;
 mod status;
@@ -122,7 +124,10 @@ pub(super) fn stream_permit(shared: &Shared) -> Result<OwnedSemaphorePermit, Api
 }
 
 /// Reads a JSON body. An empty one is an empty object.
-async fn parse<T: DeserializeOwned>(call: &RequestContext, body: Body) -> Result<T, ApiError> {
+pub(super) async fn parse<T: DeserializeOwned>(
+    call: &RequestContext,
+    body: Body,
+) -> Result<T, ApiError> {
     let body = body::read(&call.headers, body).await?;
     let text = if body.is_empty() { b"{}" } else { &body[..] };
     serde_json::from_slice(text).map_err(|error| ApiError::WrongType {

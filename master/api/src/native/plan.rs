@@ -43,14 +43,14 @@ pub(crate) async fn plan(call: &RequestContext, body: Body) -> Result<Reply, Api
     };
     let changes = call.api().store.read(|state| {
         admission::check(state, &command)?;
-        let after = preview_apps(state, groups, apps).map_err(ProposeError::from)?;
+        let after = preview_apps(state, groups, apps, None).map_err(ProposeError::from)?;
         let changes = after.iter().filter_map(|(id, app)| change(state, id, app.as_deref()));
         Ok::<_, ApiError>(changes.collect())
     })?;
     Ok(reply::json(StatusCode::OK, &DeploymentPlan { changes }))
 }
 
-fn change(state: &State, id: &AppId, new: Option<&App>) -> Option<PlannedChange> {
+pub(super) fn change(state: &State, id: &AppId, new: Option<&App>) -> Option<PlannedChange> {
     let old = state.apps.get(id).map(|record| &*record.app);
     let mut fields = Vec::new();
     let action = match (old, new) {
@@ -58,6 +58,10 @@ fn change(state: &State, id: &AppId, new: Option<&App>) -> Option<PlannedChange>
         (_, None) => PlannedAction::Remove,
         (Some(old), Some(new)) => {
             differences("", &definition(old), &definition(new), &mut fields);
+            if old.image_digests != new.image_digests && old.tagged_images().eq(new.tagged_images())
+            {
+                fields.push("digest".into());
+            }
             if old.tasks_since() != new.tasks_since() {
                 PlannedAction::Restart
             } else if old.config() != new.config() {
@@ -76,6 +80,14 @@ fn change(state: &State, id: &AppId, new: Option<&App>) -> Option<PlannedChange>
         instances_before: old.map_or(0, |app| app.instances),
         instances: new.map_or(0, |app| app.instances),
         fields,
+        digest: new.and_then(|app| {
+            app.image_digests
+                .values()
+                .next()
+                .cloned()
+                .or_else(|| Some(state.pinned_image(app)?.digest))
+        }),
+        nodes: Vec::new(),
         volumes: app.local_volumes().map(|(path, _)| path.to_string()).collect(),
         named_volumes: app.named_mounts().map(|mount| mount.name.to_string()).collect(),
         reuses_data: old.is_none() && has_retained_data(state, app),

@@ -21,7 +21,7 @@ use serde_json::Value;
 
 pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     let response = call.api().store.read(|state| Secrets {
-        secrets: state.secrets.iter().map(|(name, record)| view(state, name, record)).collect(),
+        secrets: state.listed_secrets().map(|(name, record)| view(state, name, record)).collect(),
     });
     Ok(reply::json(StatusCode::OK, &response))
 }

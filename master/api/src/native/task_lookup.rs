@@ -1,5 +1,6 @@
 //! Resolves a user-supplied name to a task: a task id, an id prefix or an app id.
 
+use crate::docker::container::{Container, Status};
 use crate::error::ApiError;
 use bramble_core::model::{
     AgentId, AppId, AppRecord, FrameworkTask, State, Task, TaskContainer, TaskId, TaskState,
@@ -66,6 +67,13 @@ pub(super) fn find(state: &State, name: &str) -> Result<TaskMatch, ApiError> {
             name,
             of_app(state, record).into_iter().filter(is_container).collect(),
         );
+    }
+    if let Some(container) = Container::find(state, name)
+        .ok()
+        .filter(|container| container.instance.owner.is_app() && !container.is_short_id(name))
+        && let Some((task_id, agent_id)) = container.last_run()
+    {
+        return Ok(TaskMatch { task_id, agent_id, running: container.status() == Status::Running });
     }
     let known = state.frameworks.values().filter_map(|framework| framework.any_task(name));
     let of_frameworks = active_or_latest(known, |task| task);

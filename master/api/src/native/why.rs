@@ -120,7 +120,7 @@ fn explain(
     for instance in state.instances_of(id) {
         let Some(task) = &instance.task else {
             why.waiting += u32::from(instance.is_waiting());
-            why.completed += u32::from(instance.completed);
+            why.completed += u32::from(instance.has_succeeded());
             continue;
         };
         let instance_app = state.app_of(instance).unwrap_or(&record.app);

@@ -123,6 +123,12 @@ async fn handle_stream(
     let request: StreamRequest = read_frame(&mut receive).await.unwrap().unwrap();
     requests.lock().push(request.clone());
     match request {
+        StreamRequest::InspectImage { .. } => {
+            write_frame(&mut send, &StreamReply::Ready).await.unwrap();
+            write_frame(&mut send, &bramble_protocol::native::ResolvedImage::default())
+                .await
+                .unwrap();
+        }
         StreamRequest::Logs { tail_lines: Some(0), .. } => {
             write_frame(&mut send, &StreamReply::NotFound("no log".into())).await.unwrap();
         }
@@ -203,7 +209,6 @@ async fn handle_stream(
         | StreamRequest::FetchImage { .. }
         | StreamRequest::PullImage { .. }
         | StreamRequest::SaveImage { .. }
-        | StreamRequest::InspectImage { .. }
         | StreamRequest::HostDirectory { .. }
         | StreamRequest::Volume { .. } => {
             unreachable!("only the leader's loops send these")

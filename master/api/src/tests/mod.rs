@@ -15,6 +15,7 @@ mod network_permissions;
 mod network_settings;
 mod networks;
 mod pods;
+mod projects;
 mod proxies;
 mod relay;
 mod resident;

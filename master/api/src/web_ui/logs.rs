@@ -7,6 +7,7 @@ use crate::error::ApiError;
 use crate::native::app_logs::{self, Source};
 use crate::transport::reply::Reply;
 use crate::transport::websocket::Handshake;
+use bramble_core::model::GroupId;
 use bramble_core::model::{AgentId, AppId, InstanceId, State, TaskId, role_at};
 use bramble_protocol::operations as op;
 use futures_util::{SinkExt, StreamExt};
@@ -27,14 +28,21 @@ pub(crate) fn logs(
     }
     let handshake = Handshake::of(call, upgrade)?;
     let instance = instance.map(InstanceId::new);
+    let is_project = call
+        .api()
+        .store
+        .read(|state| state.services_of(&GroupId::new(id.as_str())).next().is_some());
     let select = move |state: &State| {
-        let mut all = exited(state, &id);
-        all.extend(app_logs::sources(state, &id));
+        let group = GroupId::new(id.as_str());
+        let ids = Vec::from_iter(state.services_of(&group).map(|app| &app.id).chain([&id]));
+        let mut all = Vec::from_iter(ids.iter().flat_map(|id| exited(state, id)));
+        all.extend(ids.iter().flat_map(|id| app_logs::sources(state, id)));
         all.retain(|source| instance.is_none() || source.task_id.instance() == instance);
         all
     };
     let options = op::GetAppLogs { app, follow, tail, since, timestamps };
-    let mut chunks = app_logs::merge(call, options, select, prefix)?;
+    let mut chunks =
+        app_logs::merge(call, options, select, if is_project { service_prefix } else { prefix })?;
     Ok(handshake.accept(call, async move |mut socket| {
         loop {
             let chunk = tokio::select! {
@@ -52,9 +60,19 @@ pub(crate) fn logs(
 }
 
 fn prefix(source: &Source, stderr: bool) -> String {
+    named_prefix(source, stderr, |instance| bramble_ui::instance_name(instance).to_string())
+}
+
+fn service_prefix(source: &Source, stderr: bool) -> String {
+    named_prefix(source, stderr, |instance| {
+        instance.as_str().split(['_', '.']).nth(1).unwrap_or("-").into()
+    })
+}
+
+fn named_prefix(source: &Source, stderr: bool, name: fn(&InstanceId) -> String) -> String {
     let instance = source.task_id.instance().unwrap_or(InstanceId::new("-"));
     let stream = if stderr { "stderr" } else { "stdout" };
-    format!("{instance} {} {stream} ", bramble_ui::instance_name(&instance))
+    format!("{instance} {} {stream} ", name(&instance))
 }
 
 /// Returns the recently exited tasks, whose nodes keep their output for a while.

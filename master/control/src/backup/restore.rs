@@ -53,7 +53,7 @@ pub async fn restore(
     if state.data_key.is_some() && backup.data_key.is_none() {
         return Err(BackupError::Missing("data key"));
     }
-    let (apps, secrets) = (state.apps.len(), state.secrets.len());
+    let (apps, secrets) = (state.apps.len(), state.listed_secrets().count());
     let agents = state.nodes.values().filter(|node| node.role == NodeRole::Agent);
     let agents = agents.map(|node| node.name.clone()).collect();
 

@@ -33,7 +33,7 @@ const REBALANCE_DELAY_FACTOR: u32 = 100;
 const REBALANCE_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// Generates random ids on the leader. `core` takes its id source as a parameter.
-struct RandomIds;
+pub(super) struct RandomIds;
 
 impl IdSource for RandomIds {
     fn uuid(&mut self) -> String {

@@ -67,7 +67,7 @@ texts! {
     not_eligible: "Not eligible", "조건 불일치", "不符合条件", "対象外";
     parameters: "Docker parameters", "도커 매개변수", "Docker 参数", "Docker パラメーター";
     paste: "Compose file or docker run command", "Compose 파일 또는 docker run 명령", "Compose 文件或 docker run 命令", "Compose ファイルまたは docker run コマンド";
-    paste_hint: "For a project with local files, .env or build, use bramble deploy.", "로컬 파일, .env 또는 build가 있는 프로젝트에는 bramble deploy를 사용하세요.", "包含本地文件、.env 或 build 的项目请使用 bramble deploy。", "ローカルファイル、.env、build を含むプロジェクトには bramble deploy を使ってください。";
+    paste_hint: "A Compose file opens in the project editor.", "Compose 파일은 프로젝트 편집기에서 열립니다.", "Compose 文件将在项目编辑器中打开。", "Compose ファイルはプロジェクトエディターで開きます。";
     path: "Path", "경로", "路径", "パス";
     persistent_volume: "Persistent volume", "영구 볼륨", "持久卷", "永続ボリューム";
     placement_hint: "Where the instances would run, and the memory of each node", "인스턴스가 실행될 위치와 각 노드의 메모리", "实例将运行的位置及各节点的内存", "インスタンスの実行場所と各ノードのメモリ";

@@ -30,6 +30,7 @@ mod frameworks;
 mod jobs;
 mod layout;
 mod problems;
+mod projects;
 mod storage;
 mod system;
 mod time;

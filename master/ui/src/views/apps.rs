@@ -83,6 +83,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
             }
             @else if table.is_empty() { (empty(t.none_found(), t.search_hint(), html! {})) }
             @else { (table.finish(t)) (pages) }
+            (super::project::without_services(context))
         },
     )
 }
@@ -90,6 +91,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
 pub(super) fn create_button(context: &Context<'_>) -> Markup {
     html! {
         @if context.request.is_operator() {
+            a.button href="/ui/compose" { (context.t.create_project()) }
             a.button.primary href="/ui/create" { (icon("plus")) (context.t.create_app()) }
         }
     }
@@ -190,11 +192,12 @@ fn group_row(
     let title = html! { div.row.spread {
         div.row {
             a.state.toggle href=(url) data-replace aria-expanded=(is_open) { (icon("chevron")) (path) }
-            @if is_project { span.badge.role { (t.compose_project()) } }
+            @if is_project { a.badge.role href=(links::app_url(path)) { (t.compose_project()) } }
         }
         div.row.legend { (summary(t, &counts, true)) }
     } };
     let items = html! { @if request.may(Role::Operate, path) {
+        @if is_project { a href={ "/ui/compose" (path) } { (t.edit()) } }
         @let prefix = format!("{path}/");
         @let count = context.apps.iter().filter(|health| health.record.app.id.as_str().starts_with(&prefix))
             .count();

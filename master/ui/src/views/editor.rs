@@ -92,12 +92,18 @@ pub(crate) fn view(context: &Context<'_>) -> Option<View> {
     Some(View { title: title.into(), content, script: Some("create.js") })
 }
 
-fn heading(title: &str, hint: &str) -> Markup {
+pub(super) fn heading(title: &str, hint: &str) -> Markup {
     html! { div.title { h2 { (title) } @if !hint.is_empty() { small { (hint) } } } }
 }
 
 /// Renders a list of rows that the user adds and removes. The script maps `name` to the definition.
-fn rows(t: Language, name: &str, heading: Markup, add_label: &str, fields: Markup) -> Markup {
+pub(super) fn rows(
+    t: Language,
+    name: &str,
+    heading: Markup,
+    add_label: &str,
+    fields: Markup,
+) -> Markup {
     html! { div.stack data-list=(name) {
         header.row.spread {
             (heading) button.button type="button" data-add { (icon("plus")) (add_label) }
@@ -196,7 +202,7 @@ fn environment(context: &Context<'_>) -> Markup {
             (Input::new(t.value(), "value").when("kind=text"))
             (Input { list: "secrets", ..Input::new(t.secret_name(), "secret").when("kind=secret") })
         }))
-        (suggestions("secrets", context.state.secrets.keys()))
+        (suggestions("secrets", context.state.listed_secrets().map(|(name, _)| name)))
     } }
 }
 

@@ -16,6 +16,8 @@ pub mod networks;
 pub mod node;
 pub mod nodes;
 pub mod overview;
+pub mod project;
+pub mod project_editor;
 pub mod secrets;
 mod setting_tables;
 pub mod settings;

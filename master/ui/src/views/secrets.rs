@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 pub(crate) fn view(context: &Context<'_>) -> View {
     let (t, request) = (context.t, context.request);
-    let all: Vec<_> = context.state.secrets.iter().collect();
+    let all: Vec<_> = context.state.listed_secrets().collect();
     let (shown, pages) = paginate(request, &all);
     let mut table = Table::new(&[t.name(), t.used_by(), t.changed(), ""]);
     for (name, record) in shown {

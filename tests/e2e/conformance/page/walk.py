@@ -16,7 +16,9 @@ TABS = 8
 COMPOSE = """services:
   web:
     image: redis
-    command: sleep 1000
+    command: sh -c 'echo $$(cat /app.conf) $PASSWORD; exec sleep 1000'
+    volumes: [./app.conf:/app.conf:ro]
+    stop_signal: KILL
     ports: ["9999:80"]
     depends_on: [db]
   db:
@@ -257,14 +259,49 @@ def slow_script(page: Page) -> None:
     page.unroute_all()
 
 
+def deploy_project(page: Page, effect: str) -> None:
+    button(page, "Review changes").click()
+    expect(page.locator("#plan li", has_text="web")).to_contain_text(effect)
+    button(page, "Deploy").click()
+    expect(title(page)).to_have_text("blog")
+    expect(page.locator("main header").first).to_contain_text("2 running")
+
+
+def edit_and_roll_back_project(page: Page) -> None:
+    link(page, "Edit").click()
+    broken = COMPOSE.replace("9999:80", "eighty")
+    fill(page, {"compose.yaml": broken})
+    button(page, "Review changes").click()
+    expect(page.locator(".field .error")).to_contain_text("line 7")
+    expect(page.get_by_label("compose.yaml")).to_have_value(broken)
+    fill(page, {"compose.yaml": COMPOSE, "Value": "second"})
+    deploy_project(page, "Restarts")
+    expect(page.locator(".log")).to_contain_text("configured second")
+    link(page, "Revisions").click()
+    button(page, "Roll back…").click()
+    confirm(page, "return to the files")
+    expect(page.get_by_text("Rolled back")).to_be_visible()
+    link(page, "Edit").click()
+    expect(page.get_by_label("Value", exact=True)).to_have_value("first")
+
+
 def compose_project(page: Page) -> None:
     go(page, "Apps")
     link(page, "Create app").click()
     page.get_by_text("Compose or docker run").click()
     fill(page, {"Compose file or docker run command": COMPOSE, "Project name": "blog"})
     button(page, "Import").click()
-    expect(page.locator("[name='@json']")).to_have_value(re.compile("dependencies"))
-    button(page, "Create app").click()
+    expect(page.get_by_label("compose.yaml")).to_have_value(COMPOSE)
+    button(page, "Add variable").click()
+    fill(page, {"Name": "PASSWORD", "Value": "first"})
+    button(page, "Add file").click()
+    fill(page, {"File name": "app.conf", "Content": "configured"})
+    usable(page, "the project editor")
+    deploy_project(page, "Starts")
+    expect(page.locator(".log")).to_contain_text("configured first")
+    usable(page, "a project")
+    edit_and_roll_back_project(page)
+    go(page, "Apps")
     expect(row(page, "Compose project")).to_contain_text("2 running")
     usable(page, "apps")
     link(page, "/blog").click()

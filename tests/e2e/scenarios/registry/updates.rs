@@ -2,9 +2,10 @@
 
 use super::{push, says, speaker};
 use crate::scenarios::compose_files::{deploy, project};
+use crate::scenarios::local_paths::compose;
 use bramble_tests::{
     BusyboxImage, Client, Node, Protection, RunningRegistry, e2e, eventually, require_btrfs,
-    require_registry, within,
+    require_registry, succeed, within,
 };
 use std::time::Duration;
 
@@ -34,6 +35,9 @@ fn a_failing_update_is_rolled_back_unless_it_may_have_migrated_data() {
     node.succeeds(&["update", "shop/web"]);
     says(&node, "shop/web", "two");
     node.succeeds(&["rollback", "shop/web", "--wait"]);
+    says(&node, "shop/web", "one");
+    // The rollback holds, although the tag has the newer image.
+    succeed(compose(&node, &project(&node, &[]), &["up", "-d", "--wait", "web"]));
     says(&node, "shop/web", "one");
 
     push(

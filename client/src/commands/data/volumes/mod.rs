@@ -7,7 +7,7 @@ mod removal;
 
 pub(crate) use list::retention_notice;
 pub(crate) use operations::wait_for_replication;
-pub(crate) use operations::{copies_local_path, is_of_project, name_in_backups, remove_unused};
+pub(crate) use operations::{is_of_project, name_in_backups, remove_unused};
 pub(crate) use removal::NodeVolumes;
 
 pub(crate) use archive::import_with;

@@ -7,7 +7,7 @@ use crate::commands::data::images::progress_bar;
 use crate::output::{note, print, print_json};
 use crate::table::age;
 use anyhow::{Result, bail};
-use bramble_core::model::{LABEL_PROJECT, VOLUME_LABEL_LOCAL_PATH};
+use bramble_core::model::LABEL_PROJECT;
 use bramble_protocol::native::{VolumeAction, VolumeView};
 use bramble_protocol::operations as op;
 use std::time::Duration;
@@ -153,14 +153,6 @@ pub(super) async fn replace_data(client: &Client, before: VolumeView) -> Result<
     Ok(())
 }
 
-/// Earlier versions did not label such volumes.
-pub(crate) fn copies_local_path(volume: &VolumeView) -> bool {
-    let name = volume.display_name();
-    volume.labels.contains_key(VOLUME_LABEL_LOCAL_PATH)
-        || name.contains("_local-")
-        || name.ends_with("_local")
-}
-
 /// Returns whether a volume is a named volume that the Compose project in `group` has created.
 pub(crate) fn is_of_project(volume: &VolumeView, group: &str) -> bool {
     volume.named
@@ -181,7 +173,7 @@ pub(crate) async fn remove_unused(
     let volumes = client.call(op::ListVolumes::new().usage(Some(false))).await?.parse()?;
     for volume in volumes.iter().filter(|volume| is_selected(volume)) {
         match volume.users.first().filter(|_| volume.named) {
-            None if copies_local_path(volume) => {
+            None if volume.copies_local_path() => {
                 let name = volume.display_name();
                 note!(
                     "note: keeping the volume {name}, which has the files of a local path. Delete it with `bramble volume rm {name}`"

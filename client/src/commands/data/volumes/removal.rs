@@ -78,9 +78,7 @@ pub(super) async fn prune(
 ) -> Result<u8> {
     let mut volumes = client.call(op::ListVolumes::new()).await?.parse()?;
     volumes.retain(|volume| {
-        let is_unused = volume.named
-            && volume.users.is_empty()
-            && !super::operations::copies_local_path(volume);
+        let is_unused = volume.named && volume.users.is_empty() && !volume.copies_local_path();
         volume.state == VolumeState::Kept && (volume.kept_until.is_some() || (all && is_unused))
     });
     if volumes.is_empty() {

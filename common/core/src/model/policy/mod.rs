@@ -11,7 +11,9 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use parse::{Balance, CustomMetric, FileAccess, ReadyWhen, ServiceAccess, duration_ms};
+pub use parse::{
+    Balance, CustomMetric, FileAccess, ReadyWhen, RestartPolicy, ServiceAccess, duration_ms,
+};
 pub use replication::ReplicationOptions;
 pub use rollout::CanarySize;
 pub use table::*;
@@ -159,7 +161,7 @@ impl<'a> AppPolicy<'a> {
 
     /// Returns whether an instance whose task exits with code 0 is complete.
     pub fn runs_to_completion(self) -> bool {
-        self.restarts_only_on_failure() || self.ready_when() == ReadyWhen::Completed
+        self.restart() != RestartPolicy::Always || self.ready_when() == ReadyWhen::Completed
     }
 
     fn text(self, name: &str, topic: LabelTopic) -> Option<&'a str> {

@@ -122,8 +122,17 @@ pub(super) fn rebalance(text: &str) -> Parsed<bool> {
     one_of(text, &[("never", true)])
 }
 
-pub(super) fn restart(text: &str) -> Parsed<bool> {
-    one_of(text, &[("always", false), ("on-failure", true)])
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RestartPolicy {
+    #[default]
+    Always,
+    OnFailure,
+    Never,
+}
+
+pub(super) fn restart(text: &str) -> Parsed<RestartPolicy> {
+    use RestartPolicy::{Always, Never, OnFailure};
+    one_of(text, &[("always", Always), ("on-failure", OnFailure), ("never", Never)])
 }
 
 pub(super) fn lifecycle(text: &str) -> Parsed<bool> {

@@ -1,7 +1,7 @@
 //! The labels that bramble interprets.
 
 use super::parse::{
-    self, Balance, CustomMetric, FileAccess, ReadyWhen, ServiceAccess, duration_ms,
+    self, Balance, CustomMetric, FileAccess, ReadyWhen, RestartPolicy, ServiceAccess, duration_ms,
 };
 use super::rollout::{CanarySize, canary_size};
 use super::{AppPolicy, Label, LabelTopic, OnInvalid, replication};
@@ -97,9 +97,9 @@ labels! {
         only_reports_health() -> bool = parse::on_unhealthy, Reject, NEW_TASKS;
 
         /// With `on-failure`, an instance whose task exits with code 0 is complete and is not
-        /// restarted.
-        LABEL_RESTART = "BRAMBLE_RESTART", "`always` (default), `on-failure`";
-        restarts_only_on_failure() -> bool = parse::restart, Warn, in_place(VOLUMES);
+        /// restarted. With `never`, no exit code causes a restart.
+        LABEL_RESTART = "BRAMBLE_RESTART", "`always` (default), `on-failure`, `never`";
+        restart() -> RestartPolicy = parse::restart, Warn, in_place(VOLUMES);
 
         /// Sets when a deployment continues with the apps that depend on this one. Rolling updates
         /// wait for health checks even with `started`. `completed` implies

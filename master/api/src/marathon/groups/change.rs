@@ -187,6 +187,7 @@ fn compute_changes(
 
 fn command(id: &DeploymentId, group: &GroupId, changes: GroupChanges, force: bool) -> Command {
     Command::ChangeGroup {
+        project: None,
         deployment_id: id.clone(),
         group: group.clone(),
         groups: changes.groups,

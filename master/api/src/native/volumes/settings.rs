@@ -1,13 +1,12 @@
 //! Creates, changes and removes volumes.
 
 use super::growth::commit_with_size;
-use super::{commit, find, find_to_change, invalid, measured, parse, require_level, respond};
+use super::{commit, find, find_to_change, invalid, measured, require_level, respond};
 use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
 use crate::native::agents;
 use crate::transport::reply::{self, Reply};
-use axum::body::Body;
 use bramble_core::command::{Command, NewVolume, Rejection, VolumeChange};
 use bramble_core::model::{
     AgentId, BYTES_PER_MIB, REPLICATED_BYTES_MIN, Replication, ReplicationOptions, State, VolumeId,
@@ -79,8 +78,10 @@ fn check_btrfs(state: &State) -> Result<(), ApiError> {
     Err(ApiError::Volume(format!("no node can hold a replicated volume ({})", reasons.join("; "))))
 }
 
-pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
-    let settings: VolumeSettings = parse(call, body).await?;
+pub(crate) async fn create(
+    call: &RequestContext,
+    settings: VolumeSettings,
+) -> Result<Reply, ApiError> {
     let name = settings.name.clone().unwrap_or_default();
     volume_name_error(&name).map_or(Ok(()), |error| Err(invalid("name", error)))?;
     let label_bytes: usize =
@@ -141,9 +142,8 @@ pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, A
 pub(crate) async fn update(
     call: &RequestContext,
     name: &str,
-    body: Body,
+    settings: VolumeSettings,
 ) -> Result<Reply, ApiError> {
-    let settings: VolumeSettings = parse(call, body).await?;
     let VolumeSettings { node, group, from, seed, .. } = &settings;
     let fixed = [
         ("name", &settings.name),

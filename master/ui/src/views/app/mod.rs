@@ -97,12 +97,12 @@ fn header(context: &Context<'_>, health: &Health<'_>) -> Markup {
     let (id, (tone, label)) = (app.id.as_str(), condition(t, health.condition));
     let mut parents = vec![(t.apps(), "/ui/apps".to_string())];
     let ends = id.match_indices('/').map(|(index, _)| index).skip(1);
-    parents.extend(
-        app.id
-            .segments()
-            .zip(ends)
-            .map(|(name, end)| (name, links::with_query("/ui/apps".into(), [("q", &id[..=end])]))),
-    );
+    parents.extend(app.id.segments().zip(ends).map(|(name, end)| {
+        match context.state.project_of(&app.id) {
+            Some(_) => (name, links::app_url(&id[..end])),
+            None => (name, links::with_query("/ui/apps".into(), [("q", &id[..=end])])),
+        }
+    }));
     let may_operate = context.request.may(Role::Operate, id);
     let scale = Form {
         submit: t.scale(),
@@ -137,8 +137,7 @@ fn restart(t: Language, app: &App) -> Action<'static> {
 
 /// Restores the instance count that the app had before it was suspended.
 fn resume(t: Language, record: &AppRecord) -> Action<'static> {
-    let counts = record.versions.iter().rev().map(|version| version.instances);
-    let instances = counts.into_iter().find(|count| *count > 0).unwrap_or(1);
+    let instances = record.last_count();
     Action::new(t.resume(), update(&record.app)).body(&json!({"instances": instances}))
 }
 
@@ -194,7 +193,7 @@ fn summary(context: &Context<'_>, health: &Health<'_>) -> Markup {
 }
 
 /// Returns the app's virtual hosts and published service ports.
-fn addresses(context: &Context<'_>, id: &AppId) -> Vec<Markup> {
+pub(super) fn addresses(context: &Context<'_>, id: &AppId) -> Vec<Markup> {
     let link = |url: String| html! { a href=(url) rel="noreferrer" { (url) } };
     let mut all = Vec::new();
     for port in services::ports_of(context.state, id) {

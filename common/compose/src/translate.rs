@@ -4,13 +4,13 @@ use crate::app::AppDraft;
 use crate::cluster::{Cluster, DeployedApp};
 use crate::error::TranslateError;
 use crate::load::Project;
-use crate::local_paths::LocalPaths;
 use crate::membership::NetworkMode;
 use crate::migration::{self, Migration};
 use crate::yaml::checked_input;
 use crate::{
     Addressing, Translated, Translation, compose, finish, ids, obstacles, port_checks, run,
 };
+use bramble_core::model::LocalPaths;
 use std::collections::BTreeSet;
 
 /// Why a cluster has no networks or named volumes, and the fix.
@@ -29,9 +29,9 @@ pub enum Input<'a> {
     OneOff(&'a [String]),
 }
 
-/// The outcome of [`plan`].
+/// The outcome of [`translate`].
 #[expect(clippy::large_enum_variant, reason = "a command has one value")]
-pub enum Plan {
+pub(crate) enum Outcome {
     Ready(Translation),
     /// The apps are deployed without networks. The caller must test the tunnels between nodes.
     Migration(Migration),
@@ -41,10 +41,10 @@ pub enum Plan {
 ///
 /// # Errors
 /// The input is invalid, or cannot work on this cluster. The message gives the location.
-pub fn plan(input: Input<'_>, cluster: &Cluster) -> Result<Plan, TranslateError> {
+pub(crate) fn translate(input: Input<'_>, cluster: &Cluster) -> Result<Outcome, TranslateError> {
     if let Input::Compose { project, .. } = input
         && project.local_paths()? == Some(LocalPaths::Bind)
-        && cluster.storage.as_ref().is_none_or(|storage| storage.paths.is_none())
+        && cluster.storage.as_ref().is_none_or(|storage| storage.local.paths.is_none())
     {
         return Err(TranslateError::at(
             "x-bramble.local_paths",
@@ -70,14 +70,14 @@ pub fn plan(input: Input<'_>, cluster: &Cluster) -> Result<Plan, TranslateError>
             Input::Compose { .. } => input.translate(Addressing::Networks(cluster), cluster)?,
             _ => on_bridge,
         };
-        return input.checked(translated, cluster).map(Plan::Ready);
+        return input.checked(translated, cluster).map(Outcome::Ready);
     }
     let deployed: Vec<_> =
         cluster.deployed().filter(|app| input.owns(&on_bridge.drafts, *app)).collect();
     let has_moved = deployed.iter().any(|app| app.is_on_networks());
     if !has_moved && !cluster.supports_networks {
         let staying = input.checked(on_bridge, cluster)?;
-        return Ok(Plan::Ready(migration::without_networks(staying, UNSUPPORTED)));
+        return Ok(Outcome::Ready(migration::without_networks(staying, UNSUPPORTED)));
     }
     let on_networks = input.translate(Addressing::Networks(cluster), cluster);
     if has_moved || !deployed.iter().any(|app| app.is_on_bridge()) {
@@ -88,7 +88,7 @@ pub fn plan(input: Input<'_>, cluster: &Cluster) -> Result<Plan, TranslateError>
                 format!("containers on different nodes may not reach each other: {problems}");
             translation.notes.insert(0, note);
         }
-        return Ok(Plan::Ready(translation));
+        return Ok(Outcome::Ready(translation));
     }
     let staying = input.checked(on_bridge, cluster);
     let moving = on_networks.and_then(|translated| {
@@ -98,9 +98,9 @@ pub fn plan(input: Input<'_>, cluster: &Cluster) -> Result<Plan, TranslateError>
         Ok(translation)
     });
     match (moving, staying) {
-        (Ok(moving), staying) => Ok(Plan::Migration(Migration { moving, staying })),
+        (Ok(moving), staying) => Ok(Outcome::Migration(Migration { moving, staying })),
         (Err(error), Ok(staying)) => {
-            Ok(Plan::Ready(migration::without_networks(staying, &error.to_string())))
+            Ok(Outcome::Ready(migration::without_networks(staying, &error.to_string())))
         }
         (Err(error), Err(_)) => Err(error),
     }

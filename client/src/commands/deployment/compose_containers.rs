@@ -1,0 +1,105 @@
+//! `compose ps`, `images` and `port`.
+
+use super::compose_services::{Deployed, deployed};
+use super::project_args::SourceArgs;
+use crate::api::Client;
+use crate::commands::args::GlobalArgs;
+use crate::commands::workloads::ps::{self, PsArgs};
+use crate::output::{print, print_json};
+use crate::table::{Table, short_digest};
+use anyhow::{Context, Result};
+use bramble_core::model::AppId;
+use bramble_protocol::native::ContainerView;
+use bramble_protocol::operations as op;
+use clap::Args;
+
+#[derive(Args, Debug)]
+pub(super) struct PortArgs {
+    service: String,
+    /// The port in the container
+    port: u16,
+    /// The port's protocol
+    #[arg(long, default_value = "tcp", value_parser = ["tcp", "udp"])]
+    protocol: String,
+    /// The replica to use, counted from 1
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    index: usize,
+}
+
+pub(super) async fn ps(
+    client: &Client,
+    global: &GlobalArgs,
+    source: &SourceArgs,
+    args: PsArgs,
+    only_names: bool,
+) -> Result<u8> {
+    let Deployed { mut apps, others, record, .. } = deployed(client, source, &args.names).await?;
+    apps.extend(others.into_iter().filter(|_| args.names.is_empty()).map(|(app, _)| app));
+    if !only_names {
+        return ps::list(client, global.json, &args, |id| apps.iter().any(|app| app.id == id))
+            .await;
+    }
+    if args.has_filters() {
+        let matching = ps::containers(client, &args).await?;
+        apps.retain(|app| matching.iter().any(|container| container.app == app.id));
+    } else {
+        apps.retain(|app| args.all || app.tasks_running > 0);
+    }
+    let spec = record.unwrap_or_default().spec;
+    let names = apps.iter().filter_map(|app| {
+        spec.services
+            .get(&AppId::new(&app.id))
+            .map(|service| service.name.as_str())
+            .or(app.id.rsplit('/').next())
+    });
+    print(&String::from_iter(names.map(|name| format!("{name}\n")))).map(|()| 0)
+}
+
+async fn containers(
+    client: &Client,
+    source: &SourceArgs,
+    services: &[String],
+) -> Result<Vec<ContainerView>> {
+    let apps = deployed(client, source, services).await?.apps;
+    let mut all = client.call(op::ListContainers::new()).await?.parse()?;
+    all.retain(|container| apps.iter().any(|app| app.id == container.app));
+    Ok(all)
+}
+
+pub(super) async fn images(
+    client: &Client,
+    global: &GlobalArgs,
+    source: &SourceArgs,
+    services: &[String],
+) -> Result<u8> {
+    let all = containers(client, source, services).await?;
+    if global.json {
+        return print_json(&serde_json::to_value(all)?).map(|()| 0);
+    }
+    let mut table = Table::new(&["CONTAINER", "IMAGE", "IMAGE ID"]);
+    for ContainerView { name, image, image_id, .. } in all {
+        table.row(vec![name, image, short_digest(Some(&image_id))]);
+    }
+    table.print().map(|()| 0)
+}
+
+pub(super) async fn port(
+    client: &Client,
+    source: &SourceArgs,
+    PortArgs { service, port, protocol, index }: PortArgs,
+) -> Result<u8> {
+    let mut all = containers(client, source, std::slice::from_ref(&service)).await?;
+    all.retain(|container| container.state == "running");
+    let container = all
+        .get(index.wrapping_sub(1))
+        .with_context(|| format!("service {service:?} has {} running task(s)", all.len()))?;
+    let mut matching =
+        container.ports.iter().filter(|found| found.port == port && found.protocol == protocol);
+    let address =
+        matching.find_map(|found| Some(format!("{}:{}\n", found.address, found.published?)));
+    print(
+        &address
+            .with_context(|| format!("{} does not publish {port}/{protocol}", container.name))?,
+    )
+    .map(|()| 0)
+}

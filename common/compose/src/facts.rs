@@ -1,0 +1,104 @@
+//! Derives the facts about a cluster from the API's views, which a client fetches and a master has at hand.
+
+use crate::cluster::{Cluster, ExistingVolume, NodeFacts, Storage};
+use bramble_core::level;
+use bramble_core::model::{Permission, ROLE_ANY};
+use bramble_protocol::native::{AgentView, Projects, Tunnels, VolumeState, VolumeView};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub struct Facts {
+    pub apps: Vec<Value>,
+    /// The IDs of each task's app and agent.
+    pub tasks: Vec<(String, String)>,
+    pub agents: Vec<AgentView>,
+    /// The feature level that all nodes have.
+    pub level: u32,
+    pub api_port: Option<u16>,
+    /// `None` if the masters are too old for networks.
+    pub tunnels: Option<Tunnels>,
+    /// The networks, and whether each is internal.
+    pub networks: BTreeMap<String, bool>,
+    pub volumes: Vec<VolumeView>,
+    pub projects: Projects,
+}
+
+impl From<Facts> for Cluster {
+    fn from(facts: Facts) -> Self {
+        let agents = &facts.agents;
+        let has_volumes = agents.iter().all(|agent| agent.named_volumes)
+            && (!agents.is_empty() || level::VOLUMES.is_in(facts.level));
+        let volumes =
+            facts.volumes.into_iter().filter(|volume| volume.state != VolumeState::GivenUp);
+        let have_reported =
+            !agents.is_empty() && agents.iter().all(|agent| agent.hardware.is_some());
+        let granted = agents.iter().flat_map(|agent| {
+            [
+                agent.host_volumes.then_some(Permission::HostVolumes),
+                agent.privileged.then_some(Permission::Privileged),
+            ]
+        });
+        let names = BTreeMap::from_iter(agents.iter().map(|agent| (&agent.id, &agent.name)));
+        let mut task_nodes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for (app, agent) in facts.tasks {
+            task_nodes.entry(app).or_default().extend(names.get(&agent).copied().cloned());
+        }
+        Cluster {
+            apps: facts.apps,
+            api_port: facts.api_port,
+            supports_networks: facts.tunnels.as_ref().is_some_and(|tunnels| tunnels.supported),
+            networks: facts.networks,
+            tunnel_problems: facts.tunnels.as_ref().map(problems).unwrap_or_default(),
+            storage: has_volumes
+                .then(|| Storage { volumes: volumes.map(volume).collect(), ..Storage::default() }),
+            is_current: level::DOCKER_LIFECYCLE.is_in(facts.level),
+            has_several_nodes: agents.len() > 1,
+            permissions: have_reported.then(|| granted.flatten().collect()),
+            nodes: agents.iter().map(node).collect(),
+            task_nodes,
+            projects: facts.projects,
+            ..Cluster::default()
+        }
+    }
+}
+
+impl Cluster {
+    pub fn record_tunnel_test(&mut self, result: Result<Tunnels, impl std::fmt::Display>) {
+        self.tunnel_test = Some(match result {
+            Ok(tunnels) => problems(&tunnels),
+            Err(error) => vec![format!("the test failed: {error}")],
+        });
+    }
+}
+
+fn node(agent: &AgentView) -> NodeFacts {
+    let is_shared = agent.roles.is_empty() || agent.roles.iter().any(|role| role == ROLE_ANY);
+    NodeFacts {
+        name: agent.name.clone(),
+        is_available: agent.reachable && agent.drain.is_none() && is_shared,
+        allows_host_paths: agent.host_volumes,
+    }
+}
+
+fn volume(view: VolumeView) -> ExistingVolume {
+    let state = if view.state == VolumeState::Used { "in use" } else { "retained" };
+    let app = view.app.clone().filter(|_| !view.named);
+    ExistingVolume {
+        copies_local_path: view.named && view.copies_local_path(),
+        description: format!("{} on {}, {state}", app.as_deref().unwrap_or_default(), view.host),
+        id: view.id,
+        name: view.name.filter(|_| view.named),
+        node: Some(view.host).filter(|host| !host.is_empty()),
+        scope: view.scope,
+        users: view.users.into_iter().chain(view.app).collect(),
+        app,
+    }
+}
+
+fn problems(tunnels: &Tunnels) -> Vec<String> {
+    tunnels
+        .problems
+        .iter()
+        .map(|problem| format!("{}: {} ({})", problem.node, problem.message, problem.fix))
+        .collect()
+}

@@ -1,0 +1,78 @@
+//! Completes the definitions from their images.
+
+use super::{Plan, Request};
+use crate::cluster::{Cluster, DeployedApp};
+use crate::error::Refusal;
+use crate::image_volumes::add_image_volumes;
+use crate::translate::Input;
+use bramble_protocol::native::{PullPolicy, PullRequest};
+use std::collections::BTreeSet;
+
+/// The label with the digests of a built image. A new image changes it, which restarts the app.
+const LABEL_IMAGE: &str = "com.docker.compose.image";
+
+pub(super) fn apply(
+    plan: &mut Plan,
+    request: Request<'_>,
+    cluster: &Cluster,
+) -> Result<(), Refusal> {
+    if request.options.pulls_all {
+        plan.always_pulled = plan.definitions().map(|app| app.image().into()).collect();
+    }
+    plan.always_pulled.retain(|image| plan.builds.iter().all(|build| build.image != *image));
+    for app in &mut plan.apps {
+        let Some(built) = cluster
+            .storage
+            .as_ref()
+            .and_then(|storage| storage.local.built.get(DeployedApp(app).image()))
+        else {
+            continue;
+        };
+        app["container"]["docker"]["image"] = built.name.clone().into();
+        if plan.builds.iter().any(|build| build.app == DeployedApp(app).id()) {
+            app["labels"][LABEL_IMAGE] = built.version.clone().into();
+        }
+    }
+    let mut warnings = BTreeSet::new();
+    for app in plan.definitions() {
+        let Some(found) = cluster.images.get(app.image()) else { continue };
+        warnings.extend(found.warning());
+        let Some(error) = found.error.clone().filter(|_| !request.options.tolerates_unknown_images)
+        else {
+            continue;
+        };
+        let image = found.image.clone();
+        if plan.always_pulled.contains(&image) {
+            return Err(Refusal::PullFailed { image, error });
+        }
+        // A deployed app has its image's volumes, and only a deployed app's credentials serve a lookup.
+        let is_deployed =
+            cluster.app(app.id()).is_some_and(|old| DeployedApp(old).image() == image);
+        if !is_deployed && !app.has_pull_credentials() {
+            return Err(Refusal::UnknownImage { image, error });
+        }
+    }
+    plan.warnings.extend(warnings);
+    // A run has no volumes of its own.
+    if !matches!(request.input, Input::OneOff(_)) {
+        let declared =
+            cluster.images.iter().map(|(name, image)| (name.clone(), image.volumes.clone()));
+        add_image_volumes(&mut plan.apps, &declared.collect(), &cluster.apps);
+    }
+    Ok(())
+}
+
+impl Plan {
+    /// Returns the lookups whose results belong in [`Cluster::images`].
+    pub fn lookups(&self, cluster: &Cluster, dry_run: bool) -> Vec<PullRequest> {
+        let images = BTreeSet::from_iter(self.definitions().map(|app| app.image().to_string()));
+        let (always, missing): (Vec<_>, Vec<_>) =
+            images.into_iter().partition(|image| self.always_pulled.contains(image));
+        let requests = [(missing, PullPolicy::Missing), (always, PullPolicy::Always)]
+            .map(|(images, policy)| PullRequest { images, policy, dry_run });
+        requests
+            .into_iter()
+            .filter(|request| cluster.is_current && !request.images.is_empty())
+            .collect()
+    }
+}

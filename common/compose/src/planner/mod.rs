@@ -1,0 +1,199 @@
+//! The one planner: turns an input and the facts about a cluster into everything that its deployment does.
+//!
+//! A first plan names the facts that cost requests: images to look up, files to send and a test of the tunnels. The
+//! caller adds them to the [`Cluster`] and plans again.
+
+mod identity;
+mod images;
+mod membership;
+mod placement;
+mod requests;
+
+pub use identity::{Identity, Naming};
+
+use crate::cluster::{Cluster, DeployedApp};
+use crate::error::{Refusal, TranslateError};
+use crate::load::Project;
+use crate::translate::{Input, Outcome, translate};
+use crate::{Build, Resources, Source, Translation};
+use bramble_core::model::{
+    AppId, LABEL_PROJECT, LABEL_WORKING_DIR, LocalPaths, ProjectService, ProjectSpec,
+};
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// Marks the apps of a project whose local paths are bound. Other projects copy them.
+const LABEL_LOCAL_PATHS: &str = "bramble.local-paths";
+
+#[derive(Clone, Copy)]
+pub struct Request<'a> {
+    pub input: Input<'a>,
+    /// Set for a Compose project.
+    pub identity: Option<&'a Identity>,
+    pub options: &'a Options,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The services to deploy; all if empty.
+    pub services: Vec<String>,
+    pub without_dependencies: bool,
+    pub scale: Vec<(String, u32)>,
+    pub local_paths: LocalPaths,
+    /// The node on which root runs the command.
+    pub own_node: Option<String>,
+    /// Whether all tags are looked up at their registries.
+    pub pulls_all: bool,
+    pub tolerates_unknown_images: bool,
+    /// Accepts second writers, and keys that have no effect.
+    pub force: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Plan {
+    /// Marathon definitions, because `x-bramble` can set any of their fields.
+    pub apps: Vec<Value>,
+    pub removed: Vec<AppId>,
+    /// Whether apps of the group stay as they are.
+    pub keeps_others: bool,
+    pub resources: Resources,
+    pub builds: Vec<Build>,
+    /// The project's record after the deployment.
+    pub spec: ProjectSpec,
+    pub notes: Vec<String>,
+    /// Data may be lost, or a port is more open than requested.
+    pub warnings: Vec<String>,
+    pub awaits_tunnel_test: bool,
+    always_pulled: Vec<String>,
+    accepted_writers: BTreeSet<AppId>,
+}
+
+/// # Errors
+/// The input is invalid, cannot work on this cluster, or would put data at risk.
+pub fn plan(request: Request<'_>, cluster: &Cluster) -> Result<Plan, TranslateError> {
+    let outcome = translate(request.input, cluster)?;
+    let awaits_tunnel_test =
+        matches!(outcome, Outcome::Migration(_)) && cluster.tunnel_test.is_none();
+    let Translation { apps, mut notes, warnings, always_pulled, builds, resources } = match outcome
+    {
+        Outcome::Ready(translation) => translation,
+        Outcome::Migration(migration) => {
+            migration.decide(cluster.tunnel_test.as_deref().unwrap_or_default())?
+        }
+    };
+    notes.retain(|note| !warnings.contains(note));
+    let mut plan = Plan {
+        apps,
+        resources,
+        builds,
+        notes,
+        warnings,
+        awaits_tunnel_test,
+        always_pulled,
+        ..Plan::default()
+    };
+    if let (Input::Compose { project, .. }, Some(identity)) = (request.input, request.identity) {
+        plan.describe(project, identity, request.options, cluster);
+        plan.check_keys(project, request.options, cluster)?;
+        membership::apply(&mut plan, project, identity, request.options, cluster)?;
+        plan.check_stored_files(cluster)?;
+    }
+    images::apply(&mut plan, request, cluster)?;
+    placement::apply(&mut plan, request, cluster)?;
+    Ok(plan)
+}
+
+impl Plan {
+    fn definitions(&self) -> impl Iterator<Item = DeployedApp<'_>> {
+        self.apps.iter().map(DeployedApp)
+    }
+
+    fn app(&self, id: &str) -> Option<DeployedApp<'_>> {
+        self.definitions().find(|app| app.id() == id)
+    }
+
+    pub fn app_ids(&self) -> Vec<String> {
+        self.definitions().map(|app| app.id().into()).collect()
+    }
+
+    /// Labels the apps with their project, and drafts its record.
+    fn describe(
+        &mut self,
+        project: &Project,
+        identity: &Identity,
+        options: &Options,
+        cluster: &Cluster,
+    ) {
+        let mode = (options.local_paths == LocalPaths::Bind).then_some("bind");
+        let labels = [
+            (LABEL_PROJECT, Some(identity.label.as_str())),
+            (LABEL_WORKING_DIR, identity.working_dir.as_deref()),
+            (LABEL_LOCAL_PATHS, mode),
+        ];
+        for (label, value) in labels.into_iter().filter(|(_, value)| value.is_some()) {
+            self.apps.iter_mut().for_each(|app| app["labels"][label] = value.into());
+        }
+        let recorded = cluster.record(&identity.group).cloned().unwrap_or_default();
+        let mut services = recorded.services.clone();
+        services.retain(|id, _| cluster.app(id.as_str()).is_some());
+        for name in project.service_names().chain(project.inactive.iter().map(String::as_str)) {
+            let id = AppId::new(identity.app_id(name));
+            let pin = recorded.services.get(&id).and_then(|service| service.pin.clone());
+            services.insert(id, ProjectService { name: name.into(), pin });
+        }
+        self.spec = ProjectSpec {
+            name: identity.name.clone(),
+            directory: identity.directory.clone().or(recorded.directory),
+            local_paths: options.local_paths,
+            home: recorded.home,
+            services,
+        };
+    }
+
+    /// A service that is deployed with such a key stays deployable.
+    fn check_keys(
+        &mut self,
+        project: &Project,
+        options: &Options,
+        cluster: &Cluster,
+    ) -> Result<(), TranslateError> {
+        for (key, problem) in &project.notes.mistakes {
+            let mut owners = self
+                .spec
+                .services
+                .iter()
+                .filter(|(_, service)| key.starts_with(&format!("services.{}.", service.name)));
+            if !options.force && !owners.any(|(id, _)| cluster.app(id.as_str()).is_some()) {
+                return Err(TranslateError::at(key, problem));
+            }
+            self.warnings.push(format!("{key}: {problem}"));
+        }
+        Ok(())
+    }
+
+    /// Refuses what only a host with the project's directory can provide.
+    fn check_stored_files(&self, cluster: &Cluster) -> Result<(), Refusal> {
+        let Some(storage) = cluster.storage.as_ref().filter(|storage| storage.stored.is_some())
+        else {
+            return Ok(());
+        };
+        let unsent = self
+            .resources
+            .files
+            .iter()
+            .map(|files| &files.source)
+            .map(Source::key)
+            .filter(|key| !storage.local.sent.contains_key(key));
+        let new_volumes = self.resources.volumes.values().filter(|volume| !volume.exists);
+        let unfilled = new_volumes
+            .filter(|volume| volume.seed.is_some() || self.spec.local_paths == LocalPaths::Bind)
+            .filter_map(|volume| volume.local_path.clone());
+        let unbuilt = self
+            .builds
+            .iter()
+            .filter(|build| !build.is_named && !storage.local.built.contains_key(&build.image));
+        let mut missing =
+            unsent.chain(unfilled).chain(unbuilt.map(|build| format!("the image {}", build.image)));
+        missing.next().map_or(Ok(()), |what| Err(Refusal::NeedsDirectory(what)))
+    }
+}

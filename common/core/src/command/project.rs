@@ -1,0 +1,52 @@
+//! The commands that change a Compose project's record.
+
+use crate::model::{AppId, ProjectSpec, RevisionCause, Sealed};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use thiserror::Error;
+
+/// The part of a project's deployment that is committed together with its apps.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProjectCommit {
+    /// The [`crate::model::State::project_basis`] for which the plan was made.
+    pub basis: String,
+    pub spec: ProjectSpec,
+    pub cause: RevisionCause,
+    pub user: Option<String>,
+    /// The revision whose contents are deployed again. Otherwise, `secrets` may have new contents.
+    pub repeats: Option<u64>,
+    pub is_edited: bool,
+    pub digests: BTreeMap<AppId, String>,
+    /// The other apps that may write to the volumes of the deployed ones. `None` allows all.
+    pub accepted_writers: Option<BTreeSet<AppId>>,
+    /// The data key with which `secrets` are encrypted.
+    pub key_id: String,
+    /// The project's secrets, with their values if those change.
+    pub secrets: BTreeMap<String, Option<Sealed>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ProjectChange {
+    /// Sets the home node. With `unpin`, the services that use a host are pinned anew.
+    Move { home: String, unpin: bool },
+    /// Lets the next deployment give these services the images that were pulled last.
+    ReleaseImages(BTreeSet<AppId>),
+    /// Removes the project's secrets that nothing uses.
+    RemoveSecrets,
+    /// Removes them and the record.
+    Remove,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+pub enum ProjectRejection {
+    #[error("the project {0} does not exist. `bramble compose ls --all` lists the projects")]
+    Unknown(String),
+    #[error("the project has changed since this plan was made. Nothing was applied. Try again")]
+    Stale,
+    #[error("the project {0} has services. Run `bramble compose -p {0} down` first")]
+    HasServices(String),
+    #[error(
+        "{app} would write to the volume {volume} while {other} still does. Stop {other} first. If both are meant to run, add --force"
+    )]
+    SecondWriter { app: AppId, volume: String, other: AppId },
+}

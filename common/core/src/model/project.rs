@@ -1,0 +1,217 @@
+//! Compose projects: the record that outlives a project's apps (docs/internals/projects.md).
+
+use super::{AgentId, App, AppId, GroupId, State, Time};
+use crate::fingerprint::fingerprint;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub const REVISIONS_MAX: usize = 10;
+/// Maximum number of records that have neither apps nor volumes. The oldest are removed first.
+pub const UNUSED_PROJECTS_MAX: usize = 200;
+/// Maximum size of the compressed contents of all revisions of all projects.
+pub const CONTENTS_BYTES_MAX: usize = 8 << 20;
+/// The contents of revisions are stored as secrets with this prefix, which no user's secret can have.
+const CONTENTS_PREFIX: &str = "#project";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProjectRecord {
+    pub spec: ProjectSpec,
+    /// Oldest first.
+    pub revisions: Vec<Revision>,
+    pub holds: BTreeMap<AppId, ImageHold>,
+    /// The secrets that deployments have stored. They are removed with the record.
+    pub secrets: BTreeSet<String>,
+}
+
+/// The properties of a project that its apps do not record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ProjectSpec {
+    /// The name as the user wrote it.
+    pub name: String,
+    /// The directory from which the files were last deployed.
+    pub directory: Option<String>,
+    pub local_paths: LocalPaths,
+    /// The name of the node on which services run unless they need another.
+    pub home: Option<String>,
+    pub services: BTreeMap<AppId, ProjectService>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ProjectService {
+    /// The name as the file spells it.
+    pub name: String,
+    /// The node whose paths, devices or network the service uses.
+    pub pin: Option<String>,
+}
+
+/// With `bind`, services mount local paths on the node that has them. With `copy`, deployments send the files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum LocalPaths {
+    Bind,
+    #[default]
+    Copy,
+}
+
+impl std::str::FromStr for LocalPaths {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "bind" => Ok(Self::Bind),
+            "copy" => Ok(Self::Copy),
+            _ => Err("expected bind or copy"),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revision {
+    pub number: u64,
+    pub at: Time,
+    pub cause: RevisionCause,
+    pub user: Option<String>,
+    /// The number of the revision that stored the source and the definitions. `None` if they were too large.
+    pub contents: Option<u64>,
+    /// Whether the source was last changed in the web UI.
+    pub is_edited: bool,
+    /// Whether a rollback has replaced this revision.
+    pub is_undone: bool,
+    pub images: BTreeMap<AppId, PinnedImage>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum RevisionCause {
+    #[default]
+    Files,
+    Browser,
+    Update,
+    Rollback,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PinnedImage {
+    /// Qualified, with its tag.
+    pub name: String,
+    pub digest: String,
+}
+
+/// The image to which a service was rolled back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageHold {
+    pub image: PinnedImage,
+    /// The hold lasts while the tag has this digest.
+    pub rejected: String,
+}
+
+/// Returns the name of the secret with the contents of a revision.
+pub fn contents_secret(project: &GroupId, number: u64) -> String {
+    format!("{CONTENTS_PREFIX}{project}/{number}")
+}
+
+pub fn is_contents_secret(name: &str) -> bool {
+    name.starts_with(CONTENTS_PREFIX)
+}
+
+/// Normalizes a project's name as Docker Compose does.
+pub fn docker_project_name(name: &str) -> String {
+    let is_allowed = |c: &char| c.is_ascii_alphanumeric() || "_-".contains(*c);
+    let name: String = name.to_ascii_lowercase().chars().filter(is_allowed).collect();
+    name.trim_start_matches(['_', '-']).into()
+}
+
+/// Returns the name of the group to which an image is private.
+pub fn project_of_image(name: &str) -> Option<&str> {
+    name.strip_prefix(super::FILES_REPOSITORY)?.strip_prefix('/')?.split(['/', ':', '@']).next()
+}
+
+impl ProjectRecord {
+    pub fn revision(&self, number: u64) -> Option<&Revision> {
+        self.revisions.iter().find(|revision| revision.number == number)
+    }
+
+    pub fn next_number(&self) -> u64 {
+        self.revisions.last().map_or(1, |revision| revision.number + 1)
+    }
+
+    /// Returns the latest revision that differs from the current one and was not rolled back itself.
+    pub fn rollback_target(&self) -> Option<&Revision> {
+        let current = self.revisions.last()?;
+        let mut candidates = self.revisions.iter().rev().filter(|revision| !revision.is_undone);
+        candidates.find(|revision| !revision.is_equivalent_to(current))
+    }
+}
+
+impl Revision {
+    pub fn is_equivalent_to(&self, other: &Revision) -> bool {
+        self.contents == other.contents && self.images == other.images
+    }
+}
+
+impl State {
+    pub fn project_of(&self, app: &AppId) -> Option<&ProjectRecord> {
+        self.projects.get(&GroupId::parent_of(app.as_str())?).map(|record| &**record)
+    }
+
+    /// Returns the apps directly in a project's group.
+    pub fn services_of<'a>(&'a self, project: &'a GroupId) -> impl Iterator<Item = &'a App> {
+        let apps = self.apps_below(project).map(|(_, record)| &*record.app);
+        apps.filter(|app| !app.is_pod() && app.id.segments().count() == 2)
+    }
+
+    /// Returns a value that changes with the project's record and definitions, but not with scaling. It is
+    /// empty for a new project.
+    pub fn project_basis(&self, project: &GroupId) -> String {
+        let record = self.projects.get(project);
+        if record.is_none() && self.services_of(project).next().is_none() {
+            return String::new();
+        }
+        let home = record.and_then(|record| record.spec.home.clone());
+        let versions = self
+            .services_of(project)
+            .map(|app| format!(" {} {}", app.id, app.last_config_change.0));
+        let hash = fingerprint(&String::from_iter(home.into_iter().chain(versions)));
+        format!("{}-{hash:x}", record.map_or(0, |record| record.next_number()))
+    }
+
+    /// Returns the names of an app's project and service as Docker Compose spells them.
+    pub fn compose_names<'a>(&'a self, app: &'a App) -> Option<(String, &'a str)> {
+        let spec = &self.project_of(&app.id)?.spec;
+        Some((docker_project_name(&spec.name), &spec.services.get(&app.id)?.name))
+    }
+
+    /// Returns the agent that a service prefers as a member of a project.
+    pub fn home_in(&self, spec: &ProjectSpec, app: &App) -> Option<&AgentId> {
+        let name = spec.services.get(&app.id)?.pin.as_ref().or(spec.home.as_ref())?;
+        // Replicas that share a volume run on one node anyway.
+        let is_spread = app.instances > 1 && app.named_mounts().next().is_none();
+        if is_spread || !app.constraints.is_empty() {
+            return None;
+        }
+        self.agents.values().find(|agent| agent.name == *name).map(|agent| &agent.id)
+    }
+
+    pub(crate) fn home_of(&self, app: &App) -> Option<&AgentId> {
+        self.home_in(&self.project_of(&app.id)?.spec, app)
+    }
+
+    /// Returns the image that a service's tasks run, if its digest is known.
+    pub fn pinned_image(&self, app: &App) -> Option<PinnedImage> {
+        let name = app.tagged_images().next()?;
+        Some(PinnedImage { digest: self.recorded_digest(app, &name)?.into(), name })
+    }
+
+    /// Returns the digest that an app runs in place of the one that its tag has, because of a rollback.
+    pub fn held_digest(&self, app: &AppId, image: &str, tagged: &str) -> Option<&str> {
+        let hold = self.project_of(app)?.holds.get(app)?;
+        (hold.image.name == image && hold.rejected == tagged).then_some(&*hold.image.digest)
+    }
+
+    /// Returns the secrets that users manage.
+    pub fn listed_secrets(&self) -> impl Iterator<Item = (&String, &super::SecretRecord)> {
+        self.secrets.iter().filter(|(name, _)| !is_contents_secret(name))
+    }
+}

@@ -1,0 +1,89 @@
+//! Runs the planner on this master, for clients that send only text.
+
+use super::{LiveAgents, agents, projects, tunnels, volumes};
+use crate::call::RequestContext;
+use crate::error::ApiError;
+use bramble_compose::{Cluster, Facts, Plan, TranslateError};
+use bramble_core::model::{GroupId, Role};
+use bramble_master::image_updates::resolve_all;
+use bramble_protocol::rest::app::canonical;
+use serde_json::json;
+use std::sync::Arc;
+
+/// Returns the facts that the client may see.
+pub(super) fn cluster(call: &RequestContext) -> Cluster {
+    let limited =
+        call.principal.user().filter(|login| !login.permissions.contains_key(&GroupId::root()));
+    let filtered = limited.map(|login| {
+        call.with_state(
+            call.api().store.read(|state| state.filtered_for_user(&login.name, &login.permissions)),
+        )
+    });
+    let tunnels = Some(tunnels::status(call));
+    let call = filtered.as_ref().unwrap_or(call);
+    let live = LiveAgents::of(call);
+    let volumes = volumes::recorded(call, None).into_values().collect();
+    let (apps, facts) = call.api().store.read(|state| {
+        let tasks = state.instances.values().filter_map(|instance| {
+            Some((instance.app_id.to_string(), instance.task.as_ref()?.agent_id.to_string()))
+        });
+        let facts = Facts {
+            apps: Vec::new(),
+            tasks: tasks.collect(),
+            agents: agents::views(state, &live),
+            level: state.agents.values().map(|agent| agent.level).fold(state.level, u32::min),
+            api_port: Some(call.shared.port),
+            tunnels,
+            networks: state
+                .overlay
+                .networks
+                .iter()
+                .map(|(name, record)| (name.clone(), record.internal))
+                .collect(),
+            volumes,
+            projects: projects::views(state),
+        };
+        (
+            Vec::from_iter(
+                state.apps.values().map(|record| record.app.clone()).filter(|app| !app.is_pod()),
+            ),
+            facts,
+        )
+    });
+    Facts { apps: apps.iter().map(|app| json!(canonical(app))).collect(), ..facts }.into()
+}
+
+/// Translating a large file is slow enough to block the async runtime.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::TooManyRequests)
+}
+
+/// Plans, gathers the facts that the plan asks for, and plans again. `invalid` converts the planner's errors.
+pub(super) async fn complete(
+    call: &RequestContext,
+    cluster: &mut Arc<Cluster>,
+    dry_run: bool,
+    plan: impl Fn(&Cluster) -> Result<Plan, TranslateError> + Clone + Send + 'static,
+    invalid: impl Fn(TranslateError) -> ApiError,
+) -> Result<Plan, ApiError> {
+    let run = move |cluster: Arc<Cluster>| blocking(move || plan(&cluster));
+    let draft = run.clone()(cluster.clone()).await?.map_err(&invalid)?;
+    let facts = Arc::make_mut(cluster);
+    if draft.awaits_tunnel_test {
+        facts.record_tunnel_test(tunnels::check(call).await);
+    }
+    // Only a user who may deploy can have tags looked up.
+    if call
+        .principal
+        .user()
+        .is_none_or(|login| login.permissions.values().max() >= Some(&Role::Operate))
+    {
+        for request in draft.lookups(facts, dry_run) {
+            let resolved = resolve_all(&call.api().leader()?, request).await?;
+            facts.images.extend(resolved.into_iter().map(|found| (found.image.clone(), found)));
+        }
+    }
+    run(cluster.clone()).await?.map_err(invalid)
+}

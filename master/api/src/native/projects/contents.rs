@@ -1,0 +1,86 @@
+//! The encrypted part of a revision, which is stored as compressed JSON.
+
+use crate::call::RequestContext;
+use crate::error::ApiError;
+use bramble_core::model::{App, AppId, GroupId, ProjectSpec, Revision, contents_secret};
+use bramble_protocol::native::{LocalFiles, ProjectSource};
+use bramble_protocol::rest::app::canonical;
+use bramble_protocol::secret::Secret;
+use flate2::Compression;
+use flate2::read::{DeflateDecoder, DeflateEncoder};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io::{BufReader, Read};
+
+const COMPRESSED_BYTES_MAX: usize = 256 << 10;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Contents {
+    pub source: Option<ProjectSource>,
+    pub spec: ProjectSpec,
+    /// The definitions of all services, without their versions and counts.
+    pub apps: BTreeMap<AppId, Value>,
+    pub instances: BTreeMap<AppId, u32>,
+    pub secrets: BTreeMap<String, Vec<u8>>,
+}
+
+impl Contents {
+    /// Returns `None` if the revision has none.
+    pub fn load(
+        call: &RequestContext,
+        group: &GroupId,
+        revision: Option<&Revision>,
+    ) -> Result<Option<Self>, ApiError> {
+        let Some(number) = revision.and_then(|revision| revision.contents) else { return Ok(None) };
+        let vault = &call.api().master()?.vault;
+        let Some(stored) =
+            call.api().store.read(|state| vault.open(state, &contents_secret(group, number)))?
+        else {
+            return Ok(None);
+        };
+        serde_json::from_reader(BufReader::new(DeflateDecoder::new(stored.expose())))
+            .map(Some)
+            .map_err(|_| {
+                ApiError::Project(format!(
+                    "cannot read revision {number}. A newer version of bramble may have stored it"
+                ))
+            })
+    }
+
+    /// Returns `None` if the contents are too large.
+    pub fn encode(&self) -> Option<Secret> {
+        let mut compressed = Vec::new();
+        DeflateEncoder::new(&serde_json::to_vec(self).ok()?[..], Compression::default())
+            .read_to_end(&mut compressed)
+            .ok()?;
+        (compressed.len() <= COMPRESSED_BYTES_MAX).then(|| Secret::new(compressed))
+    }
+
+    pub fn add(&mut self, app: &App) {
+        let mut definition = json!(canonical(app));
+        if let Some(fields) = definition.as_object_mut() {
+            fields.retain(|name, _| {
+                !["instances", "version", "versionInfo"].contains(&name.as_str())
+            });
+        }
+        self.apps.insert(app.id.clone(), definition);
+        self.instances.insert(app.id.clone(), app.instances);
+    }
+
+    /// Scaling makes no revision.
+    pub fn is_equivalent_to(&self, other: &Self) -> bool {
+        self.source == other.source && self.apps == other.apps && self.secrets == other.secrets
+    }
+}
+
+/// Adds the files of the services that a partial deployment has not looked at.
+pub(super) fn inherit(local: &mut LocalFiles, earlier: LocalFiles) {
+    fn add_missing<V>(map: &mut BTreeMap<String, V>, mut earlier: BTreeMap<String, V>) {
+        earlier.append(map);
+        *map = earlier;
+    }
+    add_missing(&mut local.sent, earlier.sent);
+    add_missing(&mut local.built, earlier.built);
+}

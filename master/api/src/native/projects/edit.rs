@@ -1,0 +1,250 @@
+//! Serves a project's source, and deploys an edited one.
+
+use super::apply::Deployment;
+use super::contents::Contents;
+use super::{checks, group_of};
+use crate::authorization;
+use crate::call::RequestContext;
+use crate::error::ApiError;
+use crate::native::{invalid, planning, volumes};
+use crate::transport::reply::{self, Reply};
+use bramble_compose::{
+    Cluster, Identity, Input, Options, PathUse, Project, Request, TranslateError, load_stored,
+    mounted_paths, plan, position, source_path,
+};
+use bramble_core::model::{AppId, GroupId, LocalPaths, RevisionCause, docker_project_name};
+use bramble_protocol::native::{
+    ProjectRequest, ProjectSource, SOURCE_BYTES_MAX, SourceEdit, StoredSource,
+};
+use bramble_protocol::operations as op;
+use http::StatusCode;
+use std::sync::Arc;
+
+const COMPOSE_FILE: &str = "compose.yaml";
+const NAME_BYTES_MAX: usize = 63;
+
+pub(crate) fn source(call: &RequestContext, op: &op::GetProjectSource) -> Result<Reply, ApiError> {
+    Ok(reply::json(StatusCode::OK, &stored(call, &group_of(call, &op.project)?, op.revision)?))
+}
+
+fn stored(
+    call: &RequestContext,
+    group: &GroupId,
+    number: Option<u64>,
+) -> Result<StoredSource, ApiError> {
+    let store = &call.api().store;
+    let secrets = store
+        .read(|state| Vec::from_iter(state.services_of(group).flat_map(|app| app.task_secrets())));
+    secrets.iter().try_for_each(|secret| authorization::permit_name(call, &secret.source))?;
+    let (record, basis) = store.read(|state| {
+        (state.projects.get(group).cloned().unwrap_or_default(), state.project_basis(group))
+    });
+    let revision = number.map_or(record.revisions.last(), |number| record.revision(number));
+    let mut source = Contents::load(call, group, revision)?.and_then(|contents| contents.source);
+    // A restore may have given the bound paths to a node with another name.
+    let bound = store.read(|state| {
+        state
+            .services_of(group)
+            .find(|app| app.bound_paths().next().is_some())?
+            .constraints
+            .first()?
+            .value
+            .clone()
+    });
+    if let Some((binding, node)) =
+        source.as_mut().and_then(|source| source.local.binding.as_mut()).zip(bound)
+    {
+        binding.node = node;
+    }
+    Ok(StoredSource { basis, source })
+}
+
+pub(crate) async fn edit(
+    call: &RequestContext,
+    op: op::EditProject,
+    edit: SourceEdit,
+) -> Result<Reply, ApiError> {
+    let group = &group_of(call, &op.project)?;
+    let mut cluster = planning::cluster(call);
+    let current = stored(call, group, None)?;
+    check_name(&op.project, &edit, &current)?;
+    let earlier = current
+        .source
+        .unwrap_or(ProjectSource { compose_files: vec![COMPOSE_FILE.into()], ..<_>::default() });
+    let files = edit
+        .files
+        .into_iter()
+        .map(|(name, text)| (source_path(name.trim()).into(), text))
+        .collect();
+    let mut source = ProjectSource { files, variables: edit.variables, ..earlier.clone() };
+    check_files(&source, &earlier)?;
+    let identity = Identity::named(&op.project, &cluster);
+    let load = {
+        let source = source.clone();
+        let name = identity.name.clone();
+        move || load_stored(&source, &name, &[])
+    };
+    let project = planning::blocking(load).await?.map_err(|error| located(error, &source))?;
+    let notes = adopt_edited_files(&project, &mut source, &earlier)
+        .map_err(|error| located(error, &source))?;
+    cluster.use_stored(&source);
+    cluster.removes_orphans = true;
+    let local_paths = identity
+        .local_paths(&cluster, None, LocalPaths::Copy)
+        .map_err(|refusal| located(refusal.into(), &source))?;
+    let planner = {
+        let identity = identity.clone();
+        let options = Options { local_paths, ..Options::default() };
+        move |cluster: &Cluster| {
+            plan(
+                Request {
+                    input: Input::Compose { project: &project, name: &identity.name },
+                    identity: Some(&identity),
+                    options: &options,
+                },
+                cluster,
+            )
+        }
+    };
+    let mut cluster = Arc::new(cluster);
+    let planned = planning::complete(call, &mut cluster, op.dry_run, planner, |error| {
+        located(error, &source)
+    })
+    .await?;
+    let request = planned.request(&identity, &cluster).map_err(|error| located(error, &source))?;
+    let request = &ProjectRequest { basis: edit.basis, source: Some(source.clone()), ..request };
+    let deployment = Deployment {
+        call,
+        group,
+        request,
+        cause: RevisionCause::Browser,
+        restores: None,
+        force: op.force,
+        dry_run: true,
+    };
+    checks::basis(deployment, &current.basis)?;
+    let mut plan = deployment.run().await.map_err(|error| of_service(error, request, &source))?;
+    if !op.dry_run {
+        for (name, volume) in &planned.resources.volumes {
+            match volume.request(name, Some(&identity), &cluster) {
+                Some(settings) if volume.exists => {
+                    drop(volumes::update(call, name, settings).await?)
+                }
+                Some(settings) => drop(volumes::create(call, settings).await?),
+                None => {}
+            }
+        }
+        plan = Deployment { dry_run: false, ..deployment }.run().await?;
+    }
+    plan.notes.extend(planned.notes);
+    plan.warnings.extend(planned.warnings.into_iter().chain(notes));
+    Ok(reply::json(StatusCode::OK, &plan))
+}
+
+fn check_name(name: &str, edit: &SourceEdit, current: &StoredSource) -> Result<(), ApiError> {
+    if !edit.basis.is_empty() {
+        Ok(())
+    } else if docker_project_name(name) != name || name.len() > NAME_BYTES_MAX {
+        Err(invalid(
+            "name",
+            format!(
+                "use at most {NAME_BYTES_MAX} lowercase letters, digits, hyphens and underscores, and start with a letter or a digit"
+            ),
+        ))
+    } else if current.basis.is_empty() {
+        Ok(())
+    } else {
+        Err(invalid(
+            "name",
+            format!("{name} already exists. Edit it on its own page, or choose another name"),
+        ))
+    }
+}
+
+fn check_files(source: &ProjectSource, earlier: &ProjectSource) -> Result<(), ApiError> {
+    let is_inside = |name: &str| {
+        name.split('/').all(|part| !matches!(part, "" | "." | ".." | "~"))
+            && !name.contains(|c: char| c.is_control() || "\\:".contains(c))
+    };
+    if let Some(name) =
+        source.files.keys().find(|name| !earlier.files.contains_key(*name) && !is_inside(name))
+    {
+        return Err(invalid(
+            "files",
+            format!("{name:?} must be a path within the project, such as conf/app.ini"),
+        ));
+    }
+    if source.is_too_large() {
+        return Err(invalid(
+            "files",
+            format!(
+                "the files and variables exceed {} KiB. Deploy the project from its directory",
+                SOURCE_BYTES_MAX >> 10
+            ),
+        ));
+    }
+    Ok(())
+}
+
+/// Lets an edited file take the place of the one that was sent. Returns a warning for each edited file that a
+/// service gets from elsewhere.
+fn adopt_edited_files(
+    project: &Project,
+    source: &mut ProjectSource,
+    earlier: &ProjectSource,
+) -> Result<Vec<String>, TranslateError> {
+    let mut warnings = Vec::new();
+    let local = &mut source.local;
+    let edited = Vec::from_iter(
+        source
+            .files
+            .iter()
+            .filter(|(name, text)| earlier.files.get(*name) != Some(text))
+            .map(|(name, _)| name),
+    );
+    for (path, _) in
+        mounted_paths(project, "")?.into_iter().filter(|(_, usage)| *usage != PathUse::Secret)
+    {
+        let Some(name) =
+            edited.iter().find(|name| std::path::Path::new(name).starts_with(source_path(&path)))
+        else {
+            continue;
+        };
+        let is_bound = local.binding.iter().any(|binding| binding.paths.contains_key(&path));
+        let paths = local.paths.get_or_insert_default();
+        if *name == source_path(&path) && local.sent.remove(&path).is_some() {
+            paths.remove(&path);
+            local.file_access.remove(&path);
+        } else if is_bound || paths.contains_key(&path) {
+            warnings.push(format!("the services do not get this {name}, because {path} comes from the project's directory"));
+        }
+    }
+    Ok(warnings)
+}
+
+/// The path of an error at a known line is `/files/NAME:LINE`.
+fn located(error: TranslateError, source: &ProjectSource) -> ApiError {
+    match position(&error, source) {
+        Some((file, line)) => invalid(&format!("files/{file}:{line}"), error.to_string()),
+        None => ApiError::Argument(error.to_string()),
+    }
+}
+
+/// Moves an error in a translated definition to its service.
+fn of_service(error: ApiError, request: &ProjectRequest, source: &ProjectSource) -> ApiError {
+    let (ApiError::NotValid { details } | ApiError::WrongType { details }) = &error else {
+        return error;
+    };
+    let moved = details.first().and_then(|detail| {
+        let (index, field) = detail.path.strip_prefix("/(")?.split_once(')')?;
+        let service = request
+            .spec
+            .services
+            .get(&AppId::new(request.apps.get(index.parse::<usize>().ok()?)?["id"].as_str()?))?;
+        Some(TranslateError::At {
+            place: format!("services.{} {}", service.name, field.trim_start_matches('/')),
+            problem: detail.errors.join("; "),
+        })
+    });
+    moved.map_or(error, |moved| located(moved, source))
+}

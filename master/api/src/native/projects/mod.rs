@@ -1,0 +1,103 @@
+//! The records of Compose projects (docs/internals/projects.md).
+
+mod apply;
+mod checks;
+mod contents;
+mod edit;
+pub(crate) mod images;
+mod rollback;
+
+pub(crate) use apply::apply;
+pub(crate) use edit::{edit, source};
+pub(crate) use rollback::roll_back;
+
+use super::agents;
+use crate::call::RequestContext;
+use crate::change;
+use crate::error::ApiError;
+use crate::transport::reply::{self, Reply};
+use bramble_compose::project_id;
+use bramble_core::command::{Command, ProjectChange};
+use bramble_core::level;
+use bramble_core::model::{GroupId, Revision, State};
+use bramble_protocol::native::{ProjectPatch, ProjectView, Projects, RevisionView};
+use bramble_protocol::timestamp;
+use http::StatusCode;
+use std::collections::BTreeSet;
+
+/// Returns the group of the project in a request's path.
+fn group_of(call: &RequestContext, name: &str) -> Result<GroupId, ApiError> {
+    call.require_level(level::PROJECTS, "stored projects")?;
+    Ok(GroupId::new(format!("/{}", project_id(name))))
+}
+
+fn name_of(group: &GroupId) -> &str {
+    group.as_str().trim_start_matches('/')
+}
+
+pub(super) fn views(state: &State) -> Projects {
+    let revision = |revision: &Revision| RevisionView {
+        number: revision.number,
+        at: timestamp::format(revision.at),
+        cause: revision.cause,
+        user: revision.user.clone(),
+        edited: revision.is_edited,
+        rolled_back: revision.is_undone,
+    };
+    let projects = state.projects.iter().map(|(id, record)| {
+        (
+            name_of(id).into(),
+            ProjectView {
+                spec: record.spec.clone(),
+                revisions: record.revisions.iter().map(revision).collect(),
+            },
+        )
+    });
+    let parents = state
+        .apps
+        .keys()
+        .filter(|id| id.segments().count() == 2)
+        .filter_map(|id| GroupId::parent_of(id.as_str()));
+    let groups = BTreeSet::from_iter(parents.chain(state.projects.keys().cloned()));
+    Projects {
+        supported: state.supports(level::PROJECTS),
+        projects: projects.collect(),
+        bases: groups.iter().map(|id| (name_of(id).into(), state.project_basis(id))).collect(),
+    }
+}
+
+pub(crate) fn list(call: &RequestContext) -> Reply {
+    reply::json(StatusCode::OK, &call.api().store.read(views))
+}
+
+pub(crate) async fn patch(
+    call: &RequestContext,
+    name: &str,
+    patch: ProjectPatch,
+) -> Result<Reply, ApiError> {
+    let change = match patch {
+        ProjectPatch::Move { home, unpin } => ProjectChange::Move {
+            home: call
+                .api()
+                .store
+                .read(|state| agents::find(state, &home).map(|agent| agent.name.clone()))?,
+            unpin,
+        },
+        ProjectPatch::ReleaseImages(apps) => ProjectChange::ReleaseImages(apps),
+        ProjectPatch::RemoveSecrets {} => ProjectChange::RemoveSecrets,
+    };
+    commit(call, name, change).await
+}
+
+pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    commit(call, name, ProjectChange::Remove).await
+}
+
+async fn commit(
+    call: &RequestContext,
+    name: &str,
+    change: ProjectChange,
+) -> Result<Reply, ApiError> {
+    change::commit(call, Command::ChangeProject { id: group_of(call, name)?, change }).await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}

@@ -1,0 +1,153 @@
+//! A project's record, and Docker's names and lifecycle.
+
+use super::compose_files::project;
+use super::local_paths::{compose, error_of, started};
+use bramble_tests::{Client, Node, OBSERVATION_PERIOD, e2e, eventually, succeed, throughout};
+use serde_json::json;
+use std::process::Command;
+
+pub(super) const SERVICE: &str =
+    "image: app, stop_signal: KILL, x-bramble: {labels: {BRAMBLE_READY_AFTER: 0s}}";
+
+/// Runs a command in the project's directory.
+fn here(node: &Node, line: &str) -> Command {
+    compose(node, &project(node, &[]), &Vec::from_iter(line.split(' ')))
+}
+
+/// Runs a command without the project's files.
+fn elsewhere(node: &Node, line: &str) -> Command {
+    compose(node, node.root(), &Vec::from_iter(["-p", "shop"].into_iter().chain(line.split(' '))))
+}
+
+#[e2e(seconds = 20)]
+fn a_project_works_without_its_files_until_it_is_forgotten() {
+    let node = started("n1");
+    let file = format!("services: {{web: {{{SERVICE}, environment: {{MODE: $MODE}}}}}}");
+    for variables in ["MODE=one", "MODE=two"] {
+        project(&node, &[("compose.yaml", &file), (".env", variables)]);
+        succeed(here(&node, "up -d --wait"));
+    }
+    let mode = || node.shell("shop/web", "printf $MODE");
+    succeed(elsewhere(&node, "rollback --wait"));
+    assert_eq!(mode(), "one");
+    assert!(succeed(elsewhere(&node, "history")).contains("rolled back"));
+    assert!(error_of(elsewhere(&node, "forget")).contains("down"));
+    succeed(elsewhere(&node, "down"));
+    succeed(elsewhere(&node, "up -d --wait"));
+    assert_eq!(mode(), "one");
+    succeed(elsewhere(&node, "save copy"));
+    assert_eq!(std::fs::read_to_string(node.root().join("copy/compose.yaml")).unwrap(), file);
+
+    let path = "/v1/bramble/projects/shop/source";
+    let edit = json!({"basis": node.get(path)["basis"], "files": {"compose.yaml": file, ".env": "MODE=edited"}});
+    node.api("PUT", path, Some(&edit.to_string())).expect(200);
+    node.deployed();
+    let error = error_of(here(&node, "up -d"));
+    assert!(error.contains("--yes"), "{error}");
+    assert_eq!(mode(), "edited");
+    succeed(here(&node, "up -d --wait --yes"));
+    assert_eq!(mode(), "two");
+
+    succeed(elsewhere(&node, "down"));
+    succeed(elsewhere(&node, "forget"));
+    assert_eq!(node.get("/v1/bramble/projects")["projects"], json!({}));
+}
+
+#[e2e(seconds = 15)]
+fn a_container_has_dockers_name_and_id_everywhere() {
+    let node = started("n1");
+    let file = format!(
+        "services: {{my_db: {{{SERVICE}, hostname: sql}}, web: {{{SERVICE}, hostname: www, container_name: shop}}}}"
+    );
+    project(&node, &[("compose.yaml", &file)]);
+    succeed(here(&node, "up -d --wait"));
+    let id = node.get("/docker/containers/shop-my_db-1/json")["Id"].take();
+    let listed = succeed(here(&node, "ps -q my_db"));
+    for name in ["shop-my_db-1", "shop-my-db-1", &id.as_str().unwrap()[..12], listed.trim()] {
+        assert_eq!(node.shell(name, "hostname"), "sql\n", "{name}");
+    }
+    assert_eq!(node.shell("shop", "hostname"), "www\n");
+    node.shell("shop", "nslookup -type=a shop-my_db-1.");
+    assert!(node.get("/docker/networks").to_string().contains("shop_default"));
+    assert!(node.get("/docker/images/json").to_string().contains("app:latest"));
+}
+
+#[e2e(seconds = 15)]
+fn an_unhealthy_service_does_not_block_the_next_command() {
+    let node = started("n1");
+    let file = format!(
+        "services: {{web: {{{SERVICE}, healthcheck: {{test: 'false', interval: 1s, retries: 1}}}}}}"
+    );
+    project(&node, &[("compose.yaml", &file)]);
+    for line in ["up -d", "restart", "stop", "start", "up -d", "down"] {
+        succeed(here(&node, line));
+    }
+    assert_eq!(node.get("/v2/apps")["apps"], json!([]));
+}
+
+#[e2e(seconds = 15)]
+fn a_failed_service_without_restarts_runs_again_only_on_request() {
+    let node = started("n1");
+    let file = format!(
+        "services: {{once: {{{SERVICE}, restart: 'no', volumes: ['./runs:/runs'], command: [sh, -c, 'echo >> /runs; exit 3']}}}}"
+    );
+    let directory = project(&node, &[("compose.yaml", &file), ("runs", "")]);
+    let runs = || std::fs::read(directory.join("runs")).unwrap().len();
+    for count in [1, 2] {
+        succeed(here(&node, "up -d"));
+        eventually("the exit", || {
+            (runs() == count && node.tasks("shop/once").is_empty()).then_some(())
+        });
+        throughout(OBSERVATION_PERIOD, "no restart", || runs() == count);
+    }
+}
+
+#[e2e(seconds = 10)]
+fn a_service_keeps_running_if_its_new_version_does_not_fit() {
+    let node = started("n1");
+    project(&node, &[("compose.yaml", &format!("services: {{web: {{{SERVICE}}}}}"))]);
+    succeed(here(&node, "up -d --wait"));
+    let before = node.get("/v2/apps/shop/web")["app"]["version"].take();
+    project(
+        &node,
+        &[("compose.yaml", &format!("services: {{web: {{{SERVICE}, mem_reservation: 900g}}}}"))],
+    );
+    let error = error_of(here(&node, "up -d"));
+    assert!(error.contains("fits on no reachable node"), "{error}");
+    assert_eq!(node.get("/v2/apps/shop/web")["app"]["version"], before);
+}
+
+#[e2e(full, seconds = 30)]
+fn every_subcommand_and_flag_of_docker_compose_is_known() {
+    let node = Node::builder().prepare();
+    let program = Client::docker_compose().path("docker-compose");
+    let help = |words: &[&str]| {
+        let mut command = Command::new(&program);
+        command.args(words).arg("--help");
+        succeed(command)
+    };
+    let overview = help(&[]);
+    let lines = overview.split_once("Commands:").unwrap().1.lines();
+    let subcommands = Vec::from_iter(
+        lines
+            .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
+            .filter(|name| !name.is_empty()),
+    );
+    assert!(subcommands.contains(&"up"), "{overview}");
+    let mut unknown = Vec::new();
+    for words in subcommands.chunks(1).chain([&[][..]]) {
+        let text = help(words);
+        let options =
+            text.lines().filter(|line| line.starts_with("  -") || line.starts_with("      --"));
+        for flag in options
+            .flat_map(|line| line.split_whitespace().take_while(|word| word.starts_with('-')))
+        {
+            let line = [&["compose"], words, &[flag.trim_end_matches(','), "--help"]].concat();
+            let error = String::from_utf8(node.bramble(&line).stderr).unwrap();
+            if error.contains("unexpected argument") || error.contains("unrecognized subcommand") {
+                unknown.push(line.join(" "));
+            }
+        }
+    }
+    assert_eq!(unknown, [""; 0]);
+}
