@@ -1,5 +1,6 @@
 //! Keeps the data in an image's `VOLUME`s, as Docker's anonymous volumes do.
 
+use crate::cluster::DeployedApp;
 use bramble_core::model::{LABEL_AUTOSCALE_IDLE, LABEL_BLUE_GREEN, LABEL_CANARY, LABEL_LIFECYCLE};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +48,20 @@ pub(crate) fn add_image_volumes(
             app["container"]["volumes"] = mounts.into();
         }
     }
+}
+
+/// Adds the image volumes that the apps are `deployed` with, because an app cannot lose a volume.
+pub fn keep_image_volumes(apps: &mut [Value], deployed: &[Value]) {
+    add_image_volumes(apps, &BTreeMap::new(), deployed);
+}
+
+/// Returns those of an image's `declared` paths for which a plan would add a volume to a deployed app.
+pub fn missing_image_volumes(app: &Value, declared: Vec<String>) -> Vec<String> {
+    let mounts = |app: &Value| app["container"]["volumes"].as_array().cloned().unwrap_or_default();
+    let mut planned = [app.clone()];
+    add_image_volumes(&mut planned, &[(DeployedApp(app).image().into(), declared)].into(), &[]);
+    let added = mounts(&planned[0]).into_iter().skip(mounts(app).len());
+    added.filter_map(|volume| volume["containerPath"].as_str().map(String::from)).collect()
 }
 
 /// An app with persistent volumes stays on its node and never runs twice.

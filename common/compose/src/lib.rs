@@ -65,7 +65,7 @@ pub use cluster::{Cluster, ExistingVolume, PathUse, Storage, source_path};
 pub use declaration::{SecretUpload, Source};
 pub use error::{Refusal, TranslateError};
 pub use facts::Facts;
-pub use image_volumes::IMAGE_VOLUME_MIB;
+pub use image_volumes::{IMAGE_VOLUME_MIB, keep_image_volumes, missing_image_volumes};
 pub use load::{Lookup, Project, ReadFile, Sources, parse_env_file};
 pub use planner::{Identity, Naming, Options, Plan, Request, plan};
 pub use storage::{Files, PlannedVolume, Resources};

@@ -2,8 +2,7 @@
 //! uses to route HTTP requests.
 
 use crate::app::{AppDraft, EnvValue, PortMapping};
-use crate::cluster::Cluster;
-use crate::cluster::DeployedApp;
+use crate::cluster::{Cluster, DeployedApp};
 use crate::entry_points::{EntryPoints, Exposure};
 use crate::notes::Topic;
 use crate::ports::exposed;

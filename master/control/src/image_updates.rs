@@ -1,6 +1,7 @@
 //! Resolves image tags at their registries, and prepares an app's update to a new digest.
 
 use crate::leader::{Leader, LeaderError};
+use bramble_compose::missing_image_volumes;
 use bramble_core::command::{AppChange, Command};
 use bramble_core::deploy::{ImagePull, image_pulls};
 use bramble_core::level;
@@ -10,8 +11,10 @@ use bramble_core::model::{
 };
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::native::{PullPolicy, PullRequest, ResolvedImage};
+use bramble_protocol::rest::app::canonical;
 use bramble_protocol::volume::VolumeRequest;
 use futures_util::StreamExt;
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +37,11 @@ pub enum UpdateError {
     Lookup(String),
     #[error("the app was changed during the update")]
     AppChanged,
+    #[error(
+        "the new image of {app} has a new volume at {path}, which an update cannot add. Nothing was \
+         updated. Deploy the app again, as with `bramble compose up -d`"
+    )]
+    NewVolume { app: AppId, path: String },
 }
 
 impl UpdateError {
@@ -42,7 +50,7 @@ impl UpdateError {
         match self {
             Self::Leader(cause) | Self::Snapshot { cause, .. } => cause.is_retryable(),
             Self::AppChanged => true,
-            Self::Lookup(_) => false,
+            Self::Lookup(_) | Self::NewVolume { .. } => false,
         }
     }
 }
@@ -154,6 +162,34 @@ pub async fn pull(leader: &Leader, apps: &[Arc<App>]) -> Result<(), UpdateError>
     };
     let error = resolve_all(leader, request).await?.into_iter().find_map(|image| image.error);
     error.map_or(Ok(()), |error| Err(UpdateError::Lookup(error)))
+}
+
+/// Fails if an app's last pulled image would start without a volume that a deployment would add.
+/// An update cannot add it, because the previous version could then not be restored.
+pub async fn check_volumes(leader: &Leader, app: &App) -> Result<(), UpdateError> {
+    let Some(image) = app.tagged_images().next().filter(|_| app.policy().has_docker_lifecycle())
+    else {
+        return Ok(());
+    };
+    let definition = json!(canonical(app));
+    let new = resolve(leader, image.clone(), PullPolicy::Missing).await;
+    if let Some(error) = new.error {
+        return Err(UpdateError::Lookup(error));
+    }
+    let mut missing = missing_image_volumes(&definition, new.volumes);
+    let running = leader.store.read(|state| {
+        state.recorded_digest(app, &image).map(|digest| pinned_reference(&image, digest))
+    });
+    // A definition that was written as JSON may omit volumes on purpose.
+    if let Some(running) = running.filter(|_| !missing.is_empty()) {
+        let old = resolve(leader, running, PullPolicy::Missing).await;
+        let omitted = missing_image_volumes(&definition, old.volumes);
+        missing.retain(|path| !omitted.contains(path));
+    }
+    match missing.pop().filter(|_| new.digest.is_some() || app.policy().project().is_some()) {
+        Some(path) => Err(UpdateError::NewVolume { app: app.id.clone(), path }),
+        None => Ok(()),
+    }
 }
 
 /// Returns the watch for a new deployment, with the default settings.

@@ -37,7 +37,14 @@ const IMPORTS: [(&str, &[&str]); 21] = [
     ("master/ui", &["bramble-core", "bramble-protocol"]),
     (
         "master/control",
-        &["bramble-core", "bramble-io", "bramble-protocol", "bramble-storage", "bramble-net"],
+        &[
+            "bramble-compose",
+            "bramble-core",
+            "bramble-io",
+            "bramble-protocol",
+            "bramble-storage",
+            "bramble-net",
+        ],
     ),
     (
         "master/api",
@@ -73,7 +80,7 @@ const IMPORTS: [(&str, &[&str]); 21] = [
     ("image-tools/disk", &["bramble-oci", IMAGE_FORMAT]),
     ("image-tools/init", &[IMAGE_FORMAT]),
     ("image-tools/lab", &["bramble-disk", IMAGE_FORMAT]),
-    ("image-tools/cli", &["bramble-disk", "bramble-image-format", "bramble-lab"]),
+    ("image-tools/cli", &["bramble-disk", IMAGE_FORMAT, "bramble-lab"]),
     ("tests/support/harness", &[]),
     (
         "tests/simulation",

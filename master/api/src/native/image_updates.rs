@@ -116,13 +116,17 @@ pub(crate) async fn update(
             .then(|| Vec::from_iter(apps.into_iter().map(|app| (state.updated_app(&app), app))))
             .ok_or(Rejection::Locked(locks))
     });
+    let outdated = outdated.map_err(ProposeError::Rejected)?;
+    for (_, app) in &outdated {
+        image_updates::check_volumes(&leader, app).await?;
+    }
     let mut watch = new_watch(&leader);
     watch.always_rolls_back = op.rollback;
     watch.timeout_ms = op.timeout.map_or(watch.timeout_ms, |seconds| seconds.saturating_mul(1000));
     let mut response =
         StartedUpdate { deployment_id: watch.deployment_id.to_string(), ..<_>::default() };
     let mut changes = Vec::new();
-    for (updated, app) in outdated.map_err(ProposeError::Rejected)? {
+    for (updated, app) in outdated {
         response.may_migrate_data |= app.may_migrate_data();
         let Some(updated) = updated else {
             changes.push(AppChange::Restart(app.id.clone()));

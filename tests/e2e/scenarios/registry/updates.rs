@@ -2,7 +2,7 @@
 
 use super::{push, says, speaker};
 use crate::scenarios::compose_files::{deploy, project};
-use crate::scenarios::local_paths::compose;
+use crate::scenarios::local_paths::{compose, error_of};
 use bramble_tests::{
     BusyboxImage, Client, Node, Protection, RunningRegistry, e2e, eventually, require_btrfs,
     require_registry, succeed, within,
@@ -95,4 +95,26 @@ fn a_schedule_updates_the_app_and_reports_a_registry_that_is_down() {
     });
     drop(registry);
     within(limit, "the alert", || node.doctor().1.contains("update could not start").then_some(()));
+}
+
+#[e2e(full, seconds = 30)]
+fn a_new_image_never_starts_without_its_volume_and_a_rollback_keeps_that() {
+    let (node, registry, image) = deployed("BRAMBLE_READY_AFTER: 0s");
+    let here = |line: &str| compose(&node, &project(&node, &[]), &Vec::from_iter(line.split(' ')));
+    push(&node, &BusyboxImage { volumes: vec!["/data".into()], ..speaker("three") }, &image, &[]);
+    let error = error_of(here("update"));
+    assert!(error.contains("new volume at /data"), "{error}");
+    says(&node, "shop/web", "one");
+    succeed(here("up -d --wait"));
+    says(&node, "shop/web", "three");
+    node.shell("shop/web", "touch /data/kept");
+    succeed(here("rollback --allow-volumes --wait"));
+    says(&node, "shop/web", "one");
+    assert_eq!(node.shell("shop/web", "ls /data"), "kept\n");
+
+    let file = format!("services: {{db: {{image: '{}'}}}}", registry.image("db:1"));
+    project(&node, &[("compose.yaml", &file)]);
+    drop(registry);
+    error_of(here("-p shop up -d"));
+    node.api("GET", "/v2/apps/shop/db", None).expect(404);
 }

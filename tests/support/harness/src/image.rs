@@ -15,6 +15,8 @@ pub struct BusyboxImage {
     pub working_directory: String,
     /// Its `HEALTHCHECK`: `CMD-SHELL` and a command, which runs every half second.
     pub health: Vec<String>,
+    /// The paths of its `VOLUME`s.
+    pub volumes: Vec<String>,
     /// The OCI architecture name. Defaults to this host's architecture.
     pub architecture: String,
     /// More files: path in the image, and content.
@@ -36,6 +38,7 @@ impl BusyboxImage {
             user: String::new(),
             working_directory: String::new(),
             health: Vec::new(),
+            volumes: Vec::new(),
             architecture: host_architecture().into(),
             files: Vec::new(),
             links: Vec::new(),
@@ -105,6 +108,7 @@ impl BusyboxImage {
                 "Cmd": self.command,
                 "Entrypoint": self.entrypoint,
                 "User": self.user,
+                "Volumes": serde_json::Map::from_iter(self.volumes.iter().map(|path| (path.clone(), json!({})))),
                 "WorkingDir": self.working_directory,
                 "Healthcheck": { "Test": self.health, "Interval": 500_000_000u64 },
             },

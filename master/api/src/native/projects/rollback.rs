@@ -13,7 +13,9 @@ use bramble_core::model::{
 use bramble_master::propose::ProposeError;
 use bramble_protocol::native::ProjectRequest;
 use bramble_protocol::operations as op;
+use bramble_protocol::rest::app::canonical;
 use http::StatusCode;
+use serde_json::json;
 
 pub(crate) async fn roll_back(
     call: &RequestContext,
@@ -110,10 +112,14 @@ fn request(
         .services_of(group)
         .map(|app| &app.id)
         .filter(|id| !contents.apps.contains_key(*id) && record.spec.services.contains_key(*id));
+    let removed = added.cloned().collect();
+    let mut apps = Vec::from_iter(contents.apps.into_values());
+    let deployed = Vec::from_iter(state.services_of(group).map(|app| json!(canonical(app))));
+    bramble_compose::keep_image_volumes(&mut apps, &deployed);
     ProjectRequest {
-        removed: added.cloned().collect(),
+        removed,
         spec: ProjectSpec { services: contents.spec.services, ..record.spec.clone() },
-        apps: contents.apps.into_values().collect(),
+        apps,
         secrets: contents.secrets.into_iter().map(|(name, value)| (name, Some(value))).collect(),
         ..ProjectRequest::default()
     }
