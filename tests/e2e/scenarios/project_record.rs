@@ -117,6 +117,26 @@ fn a_service_keeps_running_if_its_new_version_does_not_fit() {
     assert_eq!(node.get("/v2/apps/shop/web")["app"]["version"], before);
 }
 
+#[e2e(seconds = 15)]
+fn services_that_are_stopped_together_stop_before_their_dependencies() {
+    let node = started("n1");
+    let service = "image: app, volumes: ['./order:/order'], x-bramble: {labels: {BRAMBLE_READY_AFTER: 0s}}, command: \
+        [sh, -c, 'trap \"hostname >> /order; exit\" TERM; touch /tmp/up; sleep 1000 & wait']";
+    let file = format!(
+        "services: {{db: {{{service}, hostname: db}}, web: {{{service}, hostname: web, depends_on: [db]}}}}"
+    );
+    let directory = project(&node, &[("compose.yaml", &file), ("order", "")]);
+    succeed(here(&node, "up -d --wait"));
+    let ids = ["/shop/db", "/shop/web"];
+    for id in ids {
+        eventually("the trap", || (node.shell(id, "ls /tmp") == "up\n").then_some(()));
+    }
+    let stopped = json!(ids.map(|id| json!({"id": id, "instances": 0})));
+    node.api("PUT", "/v2/apps", Some(&stopped.to_string())).expect(200);
+    node.deployed();
+    assert_eq!(std::fs::read_to_string(directory.join("order")).unwrap(), "web\ndb\n");
+}
+
 #[e2e(full, seconds = 30)]
 fn every_subcommand_and_flag_of_docker_compose_is_known() {
     let node = Node::builder().prepare();

@@ -32,7 +32,7 @@ pub use drain::{DrainStatus, RemainingTask, remaining_tasks};
 pub use expired::{expired, next_expiry};
 pub use global::{global_instances, scale_global};
 pub use layers::is_cyclic;
-pub use plan::{plan, plan_with_restarts};
+pub use plan::{plan, plan_with_restarts, stop_dependents_first};
 pub use prefetch::{ImagePull, image_pulls, needs_prefetch, prefetch_agents};
 pub use progress::{Progress, Stage, VersionProgress, progress};
 pub use rebalance::{

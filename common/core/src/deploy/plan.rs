@@ -46,6 +46,21 @@ pub fn plan_with_restarts(original: &Group, target: &Group, restarts: &BTreeSet<
     Plan { steps }
 }
 
+/// Reverses a plan that only stops Compose services, so that a database outlives its clients.
+/// `target` has the apps that the plan affects.
+pub fn stop_dependents_first(plan: &mut Plan, target: &Group) {
+    let only_scales = plan
+        .steps
+        .iter()
+        .flat_map(|step| &step.actions)
+        .all(|action| action.kind == ActionKind::Scale);
+    if only_scales
+        && target.apps.values().all(|app| app.instances == 0 && app.policy().has_docker_lifecycle())
+    {
+        plan.steps.reverse();
+    }
+}
+
 fn change_of(original: Option<&App>, target: &App, forced: bool) -> Option<ActionKind> {
     let Some(original) = original else { return Some(ActionKind::Scale) };
     let restart = forced || (original != target && !original.has_config_of(target));

@@ -202,12 +202,15 @@ fn deployment(
     draft: &Draft,
     rollback_of: Option<RollbackOf>,
 ) -> Result<Deployment, Rejection> {
-    let (plan, original, target) = plan_draft(scope::of(state, draft), draft)?;
+    let (mut plan, original, target) = plan_draft(scope::of(state, draft), draft)?;
     debug_assert_eq!(
         Ok((&plan, &original, &target)),
         plan_draft(state.root(), draft).as_ref().map(|(plan, from, to)| (plan, from, to)),
         "omitting unrelated apps must not change the plan"
     );
+    if state.supports(crate::level::PROJECTS) {
+        deploy::stop_dependents_first(&mut plan, &target);
+    }
     let (id, version, rollouts) = (id.clone(), draft.version, BTreeMap::new());
     let mut deployment =
         Deployment { id, version, plan, current_step: 0, original, target, rollouts, rollback_of };
