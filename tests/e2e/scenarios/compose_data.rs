@@ -184,6 +184,7 @@ fn upgrade_and_redeploy_project(release: Release) {
     let mut up = node.command(&["compose", "up", "-d", "--wait"]);
     up.current_dir(&directory);
     succeed(up);
+    assert_eq!(node.tasks("shop/db")[0]["id"] == task, matches!(release, Release::Previous));
     assert_eq!(node.get("/v2/apps/shop/db")["app"]["labels"]["BRAMBLE_LIFECYCLE"], "docker");
     assert_eq!(node.shell("shop/db", &format!("cat {files}")), "written\n".repeat(3));
 }

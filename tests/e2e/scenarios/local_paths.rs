@@ -117,6 +117,8 @@ fn root_binds_exactly_the_projects_paths_and_backups_include_them() {
     new.succeeds(&["settings", "allow-host-volumes=true"]);
     new.succeeds(&restore);
     assert_eq!(new.shell("shop/web", "cat /config/* /state.db"), "a1 b1 own app");
+    succeed(compose(&new, new.root(), &["-p", "shop", "save", "saved"]));
+    assert_eq!(std::fs::read_to_string(new.root().join("saved/compose.yaml")).unwrap(), PROJECT);
 }
 
 #[e2e(seconds = 20)]

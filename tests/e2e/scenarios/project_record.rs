@@ -2,7 +2,9 @@
 
 use super::compose_files::project;
 use super::local_paths::{compose, error_of, started};
-use bramble_tests::{Client, Node, OBSERVATION_PERIOD, e2e, eventually, succeed, throughout};
+use bramble_tests::{
+    Client, Node, OBSERVATION_PERIOD, bramble, e2e, eventually, succeed, throughout,
+};
 use serde_json::json;
 use std::process::Command;
 
@@ -135,6 +137,38 @@ fn services_that_are_stopped_together_stop_before_their_dependencies() {
     node.api("PUT", "/v2/apps", Some(&stopped.to_string())).expect(200);
     node.deployed();
     assert_eq!(std::fs::read_to_string(directory.join("order")).unwrap(), "web\ndb\n");
+}
+
+#[e2e(seconds = 15)]
+fn a_groups_user_sends_files_to_its_own_project_only() {
+    let node = started("n1");
+    node.succeeds(&["user", "create", "ci", "operate:/shop", "--no-password"]);
+    let token = node.succeeds(&["user", "token", "ci", "deploy"]);
+    let fingerprint = node.succeeds(&["ca", "--fingerprint"]);
+    let file =
+        format!("services: {{web: {{{SERVICE}, volumes: ['./page:/page:ro', './state:/state']}}}}");
+    let directory = project(&node, &[("compose.yaml", &file), ("page", "one "), ("state", "two")]);
+    let deploy = |name: &str| {
+        let mut command = node.inside(&bramble().display().to_string());
+        command.args(["deploy", "--wait", "-p", name]).current_dir(&directory);
+        command.env("BRAMBLE_URL", "https://localhost:8080").env("BRAMBLE_TOKEN", token.trim());
+        command.env("BRAMBLE_FINGERPRINT", fingerprint.trim());
+        command
+    };
+    succeed(deploy("shop"));
+    assert_eq!(node.shell("shop/web", "cat /page /state"), "one two");
+    error_of(deploy("blog"));
+    assert!(!node.succeeds(&["image", "ls"]).contains("blog"));
+
+    let images = node.get("/v1/bramble/images");
+    let mut names =
+        images.as_array().unwrap().iter().filter_map(|image| image["reference"].as_str());
+    let private = names.find(|name| name.contains("/shop:")).unwrap();
+    node.api("PUT", "/v1/bramble/users/ci", Some(r#"{"rights": {"/blog": "operate"}}"#))
+        .expect(200);
+    project(&node, &[("compose.yaml", &format!("services: {{web: {{image: '{private}'}}}}"))]);
+    println!("{}", error_of(deploy("blog")));
+    node.api("GET", "/v2/apps/blog/web", None).expect(404);
 }
 
 #[e2e(full, seconds = 30)]
