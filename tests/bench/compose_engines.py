@@ -1,4 +1,4 @@
-"""Runs Docker or bramble as a single node with container networking, and returns its `compose` command."""
+"""Runs Docker or bramble with container networking, and returns its `compose` command."""
 
 import contextlib
 import os
@@ -7,8 +7,9 @@ import subprocess
 from collections.abc import Iterator
 
 import lab
-from docker import INSTALLED, REGISTRY, dockerd
-from sandbox import Bramble, loopback_only, sandbox, wait_until_ready
+from docker import INSTALLED, LAN_REGISTRY, dockerd
+from node_driver import RESOURCES
+from sandbox import Bramble, loopback_only, sandbox, wait, wait_until_ready
 
 COMPOSE = INSTALLED.parent / "compose/docker-compose"
 ADDRESS = "10.78.0.1"
@@ -16,13 +17,15 @@ ADDRESS = "10.78.0.1"
 
 @contextlib.contextmanager
 def host_network() -> Iterator[None]:
-    """Like `loopback_only`, with an interface that leads nowhere."""
+    """Like `loopback_only`, with a bridge that leads nowhere."""
     with loopback_only():
         for command in (
             "link add eth0 type veth peer name void",
             "link set void up",
-            "link set eth0 up",
-            f"addr add {ADDRESS}/24 dev eth0",
+            "link add br0 address 02:00:00:00:00:01 type bridge",
+            "link set eth0 master br0 up",
+            "link set br0 up",
+            f"addr add {ADDRESS}/24 dev br0",
             "route add default via 10.78.0.254",
         ):
             lab.run("ip", *command.split())
@@ -51,6 +54,30 @@ def docker_compose(root: pathlib.Path) -> Iterator[list[str]]:
 @contextlib.contextmanager
 def bramble_compose(binary: str, root: pathlib.Path) -> Iterator[list[str]]:
     node = Bramble(os.path.abspath(binary), root)
-    with sandbox([*node.command, "--insecure-registries", REGISTRY], root / "log") as (process, _):
+    with sandbox([*node.command, "--insecure-registries", LAN_REGISTRY], root / "log") as (process, _):
         wait_until_ready(process, node.is_ready)
         yield [node.binary, "--run-dir", f"{root}/run", "compose"]
+
+
+class OtherHost(lab.Host):
+    """A host that does not have the first one's `projects` directory."""
+
+    def start_command(self, *extra: str) -> list[str]:
+        hide = 'mkdir -p "$0"; mount -t tmpfs none "$0"; exec "$@"'
+        return ["unshare", "--mount", "sh", "-ec", hide, f"{self.root}/../projects",
+                *super().start_command(*extra)]
+
+
+@contextlib.contextmanager
+def joined_agents(binary: str, root: pathlib.Path, count: int) -> Iterator[None]:
+    """Adds agents to the node of `bramble_compose`."""
+    first = Bramble(binary, root)
+    with contextlib.ExitStack() as stack:
+        for number in range(2, count + 2):
+            host = OtherHost(binary, root, number, "agent", f"{root}/n{number}.log")
+            stack.callback(host.power_off)
+            host.start(*RESOURCES, "--insecure-registries", LAN_REGISTRY, "--join", f"{ADDRESS}:7443",
+                       "--token", first.verb_output("token"))
+        wait("the agents",
+             lambda: sum(agent["connected"] for agent in first.must("GET", "/v1/bramble/agents")) > count)
+        yield

@@ -17,6 +17,7 @@ from sandbox import Bramble, loopback_only, sandbox, wait_until_ready
 Rows = list[tuple[str, str, str]]
 INSTALLED = pathlib.Path(__file__).resolve().parents[2] / "target/conformance/docker"
 REGISTRY, NAME = "127.0.0.1:5000", "debian:1"
+LAN_REGISTRY = "10.78.0.1:5000"
 IMAGE = f"{REGISTRY}/{NAME}"
 
 
@@ -35,7 +36,8 @@ def dockerd(root: pathlib.Path, bridge: bool) -> list[str]:
     """Returns the command for a sandbox in which Docker listens at `root`/docker.sock."""
     settings = {"data-root": f"{root}/data", "deprecated-key-path": f"{root}/key.json",
                 "hosts": [f"unix://{root}/docker.sock"], "storage-driver": "overlay2",
-                "exec-opts": ["native.cgroupdriver=cgroupfs"], "insecure-registries": [REGISTRY],
+                "exec-opts": ["native.cgroupdriver=cgroupfs"],
+                "insecure-registries": [REGISTRY, LAN_REGISTRY],
                 **({} if bridge else {"bridge": "none", "iptables": False})}
     (root / "daemon.json").write_text(json.dumps(settings))
     # containerd writes to /run and /opt.

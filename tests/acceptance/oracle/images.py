@@ -9,9 +9,10 @@ import subprocess
 import tarfile
 from collections.abc import Iterator
 
+from docker import LAN_REGISTRY
 from image import registry, save_image
 
-REGISTRY = "127.0.0.1:5000"
+REGISTRY = LAN_REGISTRY
 IDLE = ["sh", "-c", "trap exit TERM; while :; do sleep 1 & wait; done"]
 SECOND_NS = 10**9
 CONFIGS: dict[str, dict[str, object]] = {

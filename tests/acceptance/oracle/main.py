@@ -20,7 +20,7 @@ from docker import INSTALLED
 from project import SCENARIOS, Project
 
 
-def observe(binary: str | None, names: list[str]) -> dict[str, object]:
+def observe(binary: str | None, names: list[str], nodes: int = 1) -> dict[str, object]:
     """Runs the scenarios under bramble's `binary`, or else under Docker."""
     needs_servers = any(SCENARIOS[name].__module__ == servers.__name__ for name in names)
     with contextlib.ExitStack() as stack:
@@ -32,10 +32,12 @@ def observe(binary: str | None, names: list[str]) -> dict[str, object]:
         compose = stack.enter_context(
             compose_engines.bramble_compose(binary, root) if binary else compose_engines.docker_compose(root)
         )
+        if binary:
+            stack.enter_context(compose_engines.joined_agents(binary, root, nodes - 1))
         projects = {
             name: Project(compose, root / "projects" / name.replace("_", "-"), served) for name in names
         }
-        return play("bramble" if binary else "Docker", projects)
+        return play(f"bramble on {nodes} node(s)" if binary else "Docker", projects)
 
 
 def main(binary: str, *names: str) -> int:
@@ -48,7 +50,8 @@ def main(binary: str, *names: str) -> int:
     ]:
         del os.environ[variable]
     selected = list(names or SCENARIOS)
-    return compare(selected, observe(None, selected), observe(binary, selected))
+    theirs = observe(None, selected)
+    return max(compare(selected, theirs, observe(binary, selected, nodes)) for nodes in (1, 3))
 
 
 if __name__ == "__main__":
