@@ -1,6 +1,9 @@
 """`bramble compose up` beside Docker Compose, with images that the host has."""
 
+import filecmp
+import os
 import pathlib
+import shlex
 import statistics
 import subprocess
 import time
@@ -8,9 +11,21 @@ import time
 from compose_engines import COMPOSE, bramble_compose, docker_compose, host_network
 from docker import INSTALLED, REGISTRY, Rows
 from image import busybox_image, registry
+from node_driver import Node
+from sandbox import wait
+from volumes import anonymous_mb
 
-SERVICES, FILES = 10, 10_000
+SERVICES, FILES, REVISIONS = 10, 10_000, 10
 SERVICE = f"image: {REGISTRY}/bench:1, stop_signal: KILL"
+# The command line and the target of each measurement.
+COMMANDS = {
+    f"up -d --wait of {SERVICES} services": ("up -d --wait", "<= 0.5 x"),
+    "up -d without changes": ("up -d", ""),
+    "exec -T, 100 MB of input": ("exec -T s0 busybox dd of=/piped bs=64k < data", "<= 1.2 x"),
+    "exec -T, 100 MB of output": ("exec -T s0 busybox cat /piped > piped", "<= 1.2 x"),
+    "cp, 100 MB into a container": ("cp data s0:/copied", "<= 1.2 x"),
+    "cp, 100 MB out of a container": ("cp s0:/copied copied", "<= 1.2 x"),
+}
 
 
 def timed(compose: list[str], directory: pathlib.Path, *words: str) -> float:
@@ -20,19 +35,47 @@ def timed(compose: list[str], directory: pathlib.Path, *words: str) -> float:
 
 
 def project(directory: pathlib.Path, services: list[str]) -> pathlib.Path:
-    directory.mkdir()
+    directory.mkdir(exist_ok=True)
     lines = "".join(f"  s{number}: {{{service}}}\n" for number, service in enumerate(services))
     (directory / "compose.yaml").write_text(f"services:\n{lines}")
     return directory
 
 
-def ten_services(compose: list[str], directory: pathlib.Path, rounds: int) -> float:
-    times = []
+def everyday_commands(compose: list[str], directory: pathlib.Path, rounds: int) -> dict[str, float]:
+    """Returns the median time of each of COMMANDS."""
+    times: dict[str, list[float]] = {name: [] for name in COMMANDS}
     for _ in range(rounds + 1):
-        times.append(timed(compose, directory, "up", "-d", "--wait"))
+        for name, (line, _) in COMMANDS.items():
+            times[name].append(timed(["sh", "-c", f"{shlex.join(compose)} {line}"], directory))
+        for copy in ("piped", "copied"):
+            assert filecmp.cmp(directory / "data", directory / copy, shallow=False), f"the {copy} file differs"
+            (directory / copy).unlink()
         timed(compose, directory, "down")
     # The first round pulls the image.
-    return statistics.median(times[1:])
+    return {name: statistics.median(all_rounds[1:]) for name, all_rounds in times.items()}
+
+
+def records_mb(binary: str, root: pathlib.Path, count: int) -> float:
+    """Returns the growth of a master's memory with `count` stopped projects of three services."""
+    node = Node(os.path.abspath(binary), root)
+    compose = [node.binary, "--run-dir", f"{root}/run", "compose"]
+
+    def deploy(name: str) -> None:
+        for _ in range(REVISIONS):
+            services = [f"{SERVICE}, environment: [KEY={os.urandom(300).hex()}]" for _ in range(3)]
+            timed(compose, project(root / name, services), "create")
+
+    try:
+        node.up()
+        wait("the agent", lambda: any(agent["connected"] for agent in node.must("GET", "/v1/bramble/agents")))
+        assert node.process
+        deploy("first")
+        before = anonymous_mb(node.process.pid)
+        for number in range(count):
+            deploy(f"p{number}")
+        return anonymous_mb(node.process.pid) - before
+    finally:
+        node.down()
 
 
 def unchanged_files(compose: list[str], root: pathlib.Path, rounds: int) -> tuple[float, bool]:
@@ -54,17 +97,23 @@ def measure(binary: str, directory: str, rows: Rows, quick: bool) -> None:
         return
     root, rounds = pathlib.Path(directory), 1 if quick else 5
     ten = project(root / "ten", [SERVICE] * SERVICES)
+    (ten / "data").write_bytes(os.urandom(100_000_000))
     busybox_image(f"{root}/image.tar")
-    for name in ("docker", "bramble"):
+    for name in ("docker", "bramble", "records"):
         (root / name).mkdir()
     with host_network(), registry(REGISTRY, f"{root}/docker", f"{root}/image.tar", "bench:1"):
         with docker_compose(root / "docker") as compose:
-            theirs = ten_services(compose, ten, rounds)
+            theirs = everyday_commands(compose, ten, rounds)
     with host_network(), registry(REGISTRY, f"{root}/bramble", f"{root}/image.tar", "bench:1"):
         with bramble_compose(binary, root / "bramble") as compose:
-            ours = ten_services(compose, ten, rounds)
+            ours = everyday_commands(compose, ten, rounds)
             seconds, is_same = unchanged_files(compose, root, rounds)
-    rows.append((f"compose up -d --wait of {SERVICES} services, median of {rounds}",
-                 f"{ours:.2f} s, {theirs / ours:.1f} x as fast as Docker's {theirs:.2f} s", ">= 2 x"))
+        count = 10 if quick else 100
+        rows.append((f"{count} projects with {REVISIONS} revisions each: extra memory of a master",
+                     f"{records_mb(binary, root / 'records', count):.1f} MB", "<= 15 MB"))
+    for name, (_, target) in COMMANDS.items():
+        ratio = ours[name] / theirs[name]
+        rows.append((f"compose {name}, median of {rounds}",
+                     f"{ours[name]:.2f} s, {ratio:.2f} x Docker's {theirs[name]:.2f} s", target))
     rows.append((f"compose up -d without changes, {FILES:,} copied files, median of {rounds}",
                  f"{seconds:.2f} s, {'no restart' if is_same else 'restarted'}", "<= 1 s, no restart"))
