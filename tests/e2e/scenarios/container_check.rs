@@ -93,7 +93,8 @@ fn a_node_becomes_ready_once_its_cgroups_are_writable() {
     assert_reported(&node, "cgroup file system is read-only");
     remount(&node, "rw");
     node.running("hello", 1);
-    assert!(!node.succeeds(&["nodes"]).contains("not-ready"));
+    // A check that overlaps the remounts can pass for commands and still fail for images.
+    eventually("a ready node", || (!node.succeeds(&["nodes"]).contains("not-ready")).then_some(()));
 }
 
 #[e2e]

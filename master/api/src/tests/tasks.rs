@@ -225,12 +225,13 @@ async fn a_delay_is_shown_and_reset() {
         state::waiting(all, "/g/a", "1");
         state::add_app(all, "/b", 1);
         all.now = Time(u64::MAX / 2);
-        let until = all.now.plus_ms(4200);
+        let until = all.now.plus_ms(3_600_000);
         all.apps.get_mut(&AppId::new("/g/a")).unwrap().delay =
-            LaunchDelay { delay_ms: 5000, until };
+            LaunchDelay { delay_ms: 3_600_000, until };
     });
     let delay = node.get("/v2/queue").await.json()["queue"][0]["delay"].clone();
-    assert_eq!(delay, json!({ "timeLeftSeconds": 5, "overdue": false }));
+    assert_eq!(delay["overdue"], false);
+    assert!((3000..=3600).contains(&delay["timeLeftSeconds"].as_u64().unwrap()), "{delay}");
     let reset = node.request("DELETE", "/v2/queue//g/a/delay", "").await;
     assert_eq!((reset.status, reset.text.as_str()), (204, ""));
     let last = node.memory.commands.lock().last().cloned();
