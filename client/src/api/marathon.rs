@@ -1,25 +1,26 @@
 //! Response types of Marathon's endpoints, limited to the fields that the CLI reads. Every field
 //! may be absent or null, so that the CLI works with older and newer servers.
 
+use bramble_core::model::LABEL_LIFECYCLE;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Number;
 use std::collections::BTreeMap;
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct AppList {
     pub apps: Vec<App>,
 }
 
 /// `app` is absent if the ID selects another resource below `/v2/apps`, such as `web/tasks`.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct AppEnvelope {
     pub app: Option<App>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct App {
     pub id: String,
@@ -45,6 +46,10 @@ pub struct App {
 }
 
 impl App {
+    pub fn has_docker_lifecycle(&self) -> bool {
+        self.labels.get(LABEL_LIFECYCLE).is_some_and(|lifecycle| lifecycle == "docker")
+    }
+
     /// Returns the service ports of the app's port mappings and port definitions.
     pub fn service_ports(&self) -> impl Iterator<Item = u16> {
         let mapped = self.container.port_mappings.iter().filter_map(|mapping| mapping.service_port);
@@ -52,7 +57,7 @@ impl App {
     }
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Container {
     pub docker: Docker,
@@ -60,70 +65,71 @@ pub struct Container {
     pub volumes: Vec<Volume>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Docker {
     pub image: Option<String>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PortMapping {
     pub service_port: Option<u16>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct PortDefinition {
     pub port: Option<u16>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Volume {
     pub persistent: Option<IgnoredAny>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct VersionInfo {
     pub last_config_change_at: String,
 }
 
 /// An app's versions, newest first.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct VersionList {
     pub versions: Vec<String>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Group {
     pub apps: Vec<App>,
     pub groups: Vec<Group>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Deployment {
     pub id: String,
+    pub version: String,
     pub affected_apps: Vec<String>,
     pub steps: Vec<Step>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Step {
     pub actions: Vec<StepAction>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 pub struct StepAction {
     pub action: StepKind,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 pub enum StepKind {
     StartApplication,
     ScaleApplication,
@@ -132,7 +138,7 @@ pub enum StepKind {
 }
 
 /// The response to a change. A new app lists its `deployments` instead of a `deployment_id`.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct DeploymentResult {
     pub version: String,
@@ -140,13 +146,13 @@ pub struct DeploymentResult {
     pub deployments: Vec<Deployment>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct TaskList {
     pub tasks: Vec<Task>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Task {
     pub id: String,
@@ -161,20 +167,20 @@ pub struct Task {
     pub health_check_results: Vec<HealthCheckResult>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HealthCheckResult {
     pub alive: bool,
     pub last_failure_cause: String,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Network {
     pub labels: BTreeMap<String, String>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TaskFailure {
     pub slave_id: String,
@@ -184,7 +190,7 @@ pub struct TaskFailure {
     pub message: String,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Pod {
     pub id: String,
@@ -192,20 +198,20 @@ pub struct Pod {
     pub containers: Vec<PodContainer>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct PodScaling {
     pub instances: u64,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PodContainer {
     pub name: String,
     pub health_check: Option<IgnoredAny>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct PodStatus {
     pub id: String,
@@ -215,7 +221,7 @@ pub struct PodStatus {
     pub instances: Vec<PodInstanceStatus>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PodInstanceStatus {
     pub status: String,
@@ -224,7 +230,7 @@ pub struct PodInstanceStatus {
     pub containers: Vec<ContainerStatus>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ContainerStatus {
     pub container_id: String,
@@ -234,13 +240,13 @@ pub struct ContainerStatus {
     pub endpoints: Vec<EndpointStatus>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct ContainerCondition {
     pub value: String,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct EndpointStatus {
     pub allocated_host_port: Option<u16>,

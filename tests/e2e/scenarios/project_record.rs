@@ -171,6 +171,34 @@ fn a_groups_user_sends_files_to_its_own_project_only() {
     node.api("GET", "/v2/apps/blog/web", None).expect(404);
 }
 
+#[e2e(seconds = 20)]
+fn each_of_dockers_commands_has_finished_when_it_returns() {
+    let node = started("n1");
+    // The container ignores SIGTERM, so it takes the whole timeout to stop.
+    let run = ["run", "-d", "--stop-timeout", "1", "--name", "slow", "app"];
+    node.succeeds(&run);
+    let id = node.succeeds(&["ps", "-qf", "name=^slow$"]);
+    assert!(node.fails(&["rm", id.trim()]).contains("is running"));
+    node.succeeds(&["stop", id.trim()]);
+    assert!(node.tasks("slow").is_empty());
+    node.succeeds(&["start", "slow"]);
+    node.succeeds(&["exec", "slow", "sleep", "0"]);
+    node.fails(&["rm", "-f", id.trim()]);
+    node.succeeds(&["rm", "slow"]);
+    node.succeeds(&run);
+
+    let script = "until [ -e /tmp/end ]; do sleep 0.1; done";
+    let mut once = node
+        .command(&["run", "--rm", "--name", "once", "app", "sh", "-c", script])
+        .spawn()
+        .unwrap();
+    let status = eventually("the end of the run", || {
+        node.bramble(&["exec", "once", "sh", "-c", "> /tmp/end"]);
+        once.try_wait().unwrap()
+    });
+    assert!(status.success());
+}
+
 #[e2e(full, seconds = 30)]
 fn every_subcommand_and_flag_of_docker_compose_is_known() {
     let node = Node::builder().prepare();

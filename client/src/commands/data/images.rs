@@ -7,6 +7,7 @@ use crate::commands::listings::{self, Kind};
 use crate::output::{note, print, print_json};
 use crate::table::{Table, age, size};
 use anyhow::{Context, Result, bail};
+use bramble_core::model::qualified_name;
 use bramble_protocol::native::{ImageView, LoadLine};
 use bramble_protocol::native::{PullPolicy, PullRequest};
 use bramble_protocol::operations as op;
@@ -253,11 +254,20 @@ pub async fn run(client: &Client, global: &GlobalArgs, command: ImagesCommand) -
 
 async fn pull(client: &Client, global: &GlobalArgs, images: Vec<String>) -> Result<u8> {
     let request = PullRequest { images, policy: PullPolicy::Always, dry_run: false };
+    let deployed = client.call(op::ListAppImages::new()).await?.parse()?;
+    let is_deployed = |image: &str, digest: &str| {
+        let mut users =
+            deployed.iter().filter(|used| used.image == qualified_name(image)).peekable();
+        users.peek().is_some() && users.all(|used| used.digest.as_deref() == Some(digest))
+    };
     let response = client.send(op::ResolveImages::new(), &request).await?;
     let has_failed = response.parse()?.iter().any(|image| image.error.is_some());
     for found in global.print_or_parse(response)?.unwrap_or_default() {
         match (found.error, found.digest) {
             (Some(error), _) => note!("bramble: {}: {error}", found.image),
+            (None, Some(digest)) if is_deployed(&found.image, &digest) => {
+                print(&format!("Image is up to date for {}\n", found.image))?
+            }
             (None, Some(digest)) => print(&format!("{} is {digest}\n", found.image))?,
             (None, None) => {
                 print(&format!("{} was loaded, so no registry was asked\n", found.image))?

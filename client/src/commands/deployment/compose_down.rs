@@ -1,12 +1,13 @@
 //! `compose down` and `compose rm`.
 
-use super::compose_services::{Deployed, deployed, warn_of_unreachable};
+use super::compose_services::{Deployed, deployed};
 use super::project_args::SourceArgs;
 use crate::api::Client;
 use crate::commands::data::project_files::remove_unused_files;
 use crate::commands::data::volumes;
 use crate::commands::terminal::confirm;
 use crate::commands::wait::{self, Until, WaitArgs};
+use crate::commands::workloads::groups::warn_of_unreachable;
 use crate::commands::workloads::groups::{self, Action};
 use crate::output::note;
 use anyhow::{Result, ensure};

@@ -6,11 +6,9 @@ use super::project_source::{Loaded, read_files, stored_name};
 use crate::api::ApiResponse;
 use crate::api::Client;
 use crate::api::marathon::App;
-use crate::output::note;
 use anyhow::{Context, Result, bail, ensure};
 use bramble_compose::{Cluster, Identity, project_id};
 use bramble_protocol::native::ProjectView;
-use bramble_protocol::operations as op;
 
 /// The deployed apps of a project.
 pub(super) struct Deployed {
@@ -121,22 +119,4 @@ pub(super) async fn task_of(
     task.map(|task| task.id.clone()).with_context(|| {
         format!("--index: service {service:?} has {} running task(s)", tasks.len())
     })
-}
-
-/// Warns of the tasks that cannot stop now, and returns whether there are any.
-pub(super) async fn warn_of_unreachable(client: &Client, apps: &[App]) -> Result<bool> {
-    let mut agents = client.call(op::ListAgents::new()).await?.parse()?;
-    agents.retain(|agent| !agent.reachable);
-    let tasks = if agents.is_empty() { Vec::new() } else { client.tasks().await?.parse()?.tasks };
-    let own = tasks.iter().filter(|task| apps.iter().any(|app| app.id == task.app_id));
-    let stranded = Vec::from_iter(own.filter_map(|task| {
-        Some((&task.app_id, agents.iter().find(|agent| agent.id == task.slave_id)?))
-    }));
-    for (app, agent) in &stranded {
-        note!(
-            "warning: {app} is on {}, which is unreachable. It stops when that node returns",
-            agent.name
-        );
-    }
-    Ok(!stranded.is_empty())
 }

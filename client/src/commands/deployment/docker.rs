@@ -11,6 +11,7 @@ use crate::commands::wait::{self, WaitArgs};
 use crate::output::{note, print};
 use anyhow::{Result, bail, ensure};
 use bramble_compose::{Cluster, Input, Options, ParsedRunArgs, Request};
+use bramble_core::model::LABEL_CONTAINER_NAME;
 use bramble_protocol::native::PlanRequest;
 use bramble_protocol::operations as op;
 use clap::Args;
@@ -171,7 +172,10 @@ async fn run_once(
         cluster.is_current || !is_interactive,
         "run -i needs a newer version of bramble on all nodes"
     );
-    let app = definition(client, Input::OneOff(&arguments), cluster, false).await?;
+    let mut app = definition(client, Input::OneOff(&arguments), cluster, false).await?;
+    if let Some(name) = option(options, &["name"]) {
+        app["labels"][LABEL_CONTAINER_NAME] = name.into();
+    }
     follow_run(client, global, &app, is_interactive, remove).await
 }
 

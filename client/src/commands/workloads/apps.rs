@@ -10,8 +10,7 @@ use crate::commands::cluster::network;
 use crate::commands::data::project_files::remove_unused_files;
 use crate::commands::data::volumes;
 use crate::commands::wait::{self, WaitArgs};
-use crate::output::note;
-use crate::output::{print, print_json, report};
+use crate::output::{note, print, print_json, report};
 use crate::table::Table;
 use anyhow::{Result, bail};
 use bramble_core::model::{AppId, LABEL_LIFECYCLE};
@@ -159,7 +158,26 @@ pub async fn control(
     name: &str,
     args: &AppArgs,
 ) -> Result<u8> {
-    let apps = names::resolve(client, name).await?;
+    let apps = match names::owner_of_task(client, name).await {
+        Some(app) => vec![app],
+        None => names::resolve(client, name).await?,
+    };
+    let affected =
+        if apps.is_empty() { Vec::from_iter(names::app(client, name).await) } else { apps.clone() };
+    let code = Box::pin(request_action(client, global, action, name, apps, args)).await?;
+    groups::wait_like_docker(client, action, &affected, &args.wait).await;
+    Ok(code)
+}
+
+/// `apps` is empty if `name` is the ID of an app or a pod.
+async fn request_action(
+    client: &Client,
+    global: &GlobalArgs,
+    action: Action,
+    name: &str,
+    apps: Vec<App>,
+    args: &AppArgs,
+) -> Result<u8> {
     // Only their own `stop` can lock stopped services.
     let is_stopped = |app: &App| app.instances == 0 && app.labels.contains_key(LABEL_LIFECYCLE);
     let mut force = args.force || (!apps.is_empty() && apps.iter().all(is_stopped));
@@ -239,6 +257,14 @@ pub async fn remove(
     if group && app.trim_matches('/').is_empty() {
         bail!("cannot remove the root group. Specify a subgroup");
     }
+    if let Some(owner) = names::owner_of_task(client, app).await {
+        // Docker's cleanup idiom passes every container, and relies on running ones being refused.
+        if owner.instances > 0 && !args.apps.force {
+            bail!("{} is running. Stop it first, or add --force", owner.id);
+        }
+        return Box::pin(remove(client, global, &owner.id, args)).await;
+    }
+    let removed = names::app(client, app).await;
     // A project's named volumes can be removed only after its tasks have exited.
     let has_named = |volumes: Vec<bramble_protocol::native::VolumeView>| {
         volumes.iter().any(|volume| volume.named)
@@ -281,6 +307,7 @@ pub async fn remove(
             wait::report(client, global, &response?, &[], &wait, &format!("removing {app}")).await?
         }
     };
+    groups::wait_like_docker(client, Action::Stop, removed.as_slice(), &wait).await;
     if removes_named {
         volumes::remove_unused(client, |volume| volumes::is_of_project(volume, app)).await?;
     }

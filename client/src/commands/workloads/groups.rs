@@ -3,8 +3,10 @@
 use super::names::in_start_order;
 use crate::api::marathon::{App, DeploymentResult};
 use crate::api::{ApiResponse, Client};
-use crate::commands::wait::{self, WaitArgs};
+use crate::commands::wait::{self, Until, WaitArgs};
+use crate::output::note;
 use anyhow::Result;
+use bramble_protocol::operations as op;
 use http::StatusCode;
 use serde_json::{Value, json};
 
@@ -91,4 +93,51 @@ pub async fn previous_count(client: &Client, id: &str) -> Result<u64> {
         }
     }
     Ok(1)
+}
+
+/// Warns of the tasks that cannot stop now, and returns whether there are any.
+pub async fn warn_of_unreachable(client: &Client, apps: &[App]) -> Result<bool> {
+    let mut agents = client.call(op::ListAgents::new()).await?.parse()?;
+    agents.retain(|agent| !agent.reachable);
+    let tasks = if agents.is_empty() { Vec::new() } else { client.tasks().await?.parse()?.tasks };
+    let own = tasks.iter().filter(|task| apps.iter().any(|app| app.id == task.app_id));
+    let stranded = Vec::from_iter(own.filter_map(|task| {
+        Some((&task.app_id, agents.iter().find(|agent| agent.id == task.slave_id)?))
+    }));
+    for (app, agent) in &stranded {
+        note!(
+            "warning: {app} is on {}, which is unreachable. It stops when that node returns",
+            agent.name
+        );
+    }
+    Ok(!stranded.is_empty())
+}
+
+/// Waits until containers have stopped or started, as Docker's commands do. Scripts rely on that to copy a
+/// stopped container's files, or to reuse its name. The change is already accepted, so a failure is a warning.
+pub async fn wait_like_docker(client: &Client, action: Action, apps: &[App], wait: &WaitArgs) {
+    if wait.wait || !apps.iter().any(App::has_docker_lifecycle) {
+        return;
+    }
+    let finished = async {
+        if warn_of_unreachable(client, apps).await? {
+            return Ok(());
+        }
+        for deployment in client.deployments().await?.parse()? {
+            let affected = apps.iter().filter(|app| deployment.affected_apps.contains(&app.id));
+            let ids = Vec::from_iter(affected.map(|app| app.id.as_str()));
+            let (watched, until) = match action {
+                _ if ids.is_empty() => continue,
+                Action::Stop => (&[][..], Until::Settled),
+                Action::Start | Action::Restart => (&ids[..], Until::Started),
+            };
+            let wait = WaitArgs { until, ..*wait };
+            wait::wait_for_deployment(client, &deployment.id, &deployment.version, watched, &wait)
+                .await?;
+        }
+        anyhow::Ok(())
+    };
+    if let Err(error) = Box::pin(finished).await {
+        note!("warning: {error:#}");
+    }
 }

@@ -61,7 +61,21 @@ fn has_container_name(app: &App, name: &str) -> bool {
 async fn by_id(client: &Client, id: &str) -> Option<App> {
     let found =
         client.call(op::ListContainers::new().name(Some(id))).await.ok()?.parse().ok()?.pop()?;
-    client.app(&found.app).await.ok()?.parse().ok()?.app.filter(|app| app.instances <= 1)
+    app(client, &found.app).await.filter(|app| app.instances <= 1)
+}
+
+pub async fn app(client: &Client, id: &str) -> Option<App> {
+    client.app(id).await.ok()?.parse().ok()?.app
+}
+
+/// Finds the single container for a task ID as `ps` prints it. An earlier task of a running app stands for nothing.
+pub async fn owner_of_task(client: &Client, id: &str) -> Option<App> {
+    let (name, instance) = id.split_once(".instance-")?;
+    let owner = app(client, &name.replace('_', "/")).await.filter(App::has_docker_lifecycle)?;
+    let is_short = !instance.contains('.');
+    let is_current =
+        owner.tasks.iter().any(|task| task.id == id || (is_short && task.id.starts_with(id)));
+    (owner.instances == 0 || (owner.instances == 1 && is_current)).then_some(owner)
 }
 
 /// Returns the ID of the app whose only container has this Docker name or ID.

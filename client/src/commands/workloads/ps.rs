@@ -66,8 +66,7 @@ pub async fn containers(client: &Client, args: &PsArgs) -> Result<Vec<ContainerV
     all.retain(|ContainerView { app, name, state, health, node, .. }| {
         let health = if health.is_empty() { "-" } else { health };
         (args.all || state != "exited" || filters.iter().any(Filter::selects_exited))
-            && TaskFacts { app: &format!("{app} {name}"), status: state, health, node }
-                .pass(&filters)
+            && TaskFacts { app, name, status: state, health, node }.pass(&filters)
     });
     Ok(all)
 }
@@ -125,7 +124,7 @@ pub async fn list(
             .iter()
             .find(|container| container.app == app)
             .map_or("", |container| &container.name);
-        TaskFacts { app: &format!("{app} {name}"), status, health, node }.pass(&filters)
+        TaskFacts { app, name, status, health, node }.pass(&filters)
     };
     let mut selected = response.parse()?.tasks.into_iter().map(|task| {
         let node = names.get(&task.slave_id).map_or("", String::as_str);

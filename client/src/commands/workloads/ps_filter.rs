@@ -1,5 +1,6 @@
 //! `ps --filter`.
 
+use bramble_protocol::native::name_matches;
 use clap::ValueEnum;
 
 const STATUSES: [&str; 14] = [
@@ -60,6 +61,8 @@ impl Filter {
 
 pub struct TaskFacts<'a> {
     pub app: &'a str,
+    /// The container's name.
+    pub name: &'a str,
     pub status: &'a str,
     pub health: &'a str,
     pub node: &'a str,
@@ -69,7 +72,7 @@ impl TaskFacts<'_> {
     /// As in Docker, one of the filters with each key must match.
     pub fn pass(&self, filters: &[Filter]) -> bool {
         let matches = |Filter { key, value }: &Filter| match key {
-            Key::Name => self.app.contains(value),
+            Key::Name => self.app.contains(value) || name_matches(value, self.name),
             Key::Status => self.status == value,
             Key::Health => self.health == value || (self.health == "-" && value == "none"),
             Key::Node => self.node == value,

@@ -240,3 +240,18 @@ pub struct ContainerPort {
     /// The address at which the port is published.
     pub address: String,
 }
+
+/// Docker's `name` filter. Matches a substring of `/name`. Of a regular expression, only the anchors are supported.
+pub fn name_matches(pattern: &str, name: &str) -> bool {
+    let text = pattern
+        .trim_start_matches('^')
+        .trim_start_matches("/?")
+        .trim_start_matches('/')
+        .trim_end_matches('$');
+    match (pattern.starts_with(['^', '/']), pattern.ends_with('$')) {
+        (true, true) => name == text,
+        (true, false) => name.starts_with(text),
+        (false, true) => name.ends_with(text),
+        (false, false) => name.contains(text),
+    }
+}

@@ -138,8 +138,17 @@ impl<'a> Container<'a> {
                 .is_some_and(|replica| replica.id == self.instance.id)
         };
         self.name_from(None) == name
+            || self.is_run_named(name)
             || self.last_run().is_some_and(|(task, _)| task.as_str() == name)
             || self.compose_name().is_some_and(is_replica)
+    }
+
+    /// Returns whether this is the one-off run of `bramble run --name NAME`.
+    pub fn is_run_named(&self, name: &str) -> bool {
+        let policy = self.app.policy();
+        !self.instance.owner.is_app()
+            && policy.project().is_none()
+            && policy.container_name() == Some(name)
     }
 
     /// Returns whether a text matches only as the start of the ID, as a word such as `db` can by chance.

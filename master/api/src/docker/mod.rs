@@ -23,6 +23,7 @@ use super::call::RequestContext;
 use super::error::ApiError;
 use super::transport::reply::{self, Reply};
 use bramble_core::model::Resources;
+use bramble_protocol::native::name_matches;
 use container::{Container, Status};
 use http::{HeaderValue, StatusCode};
 use parameters::{Filters, flag};
@@ -94,7 +95,7 @@ pub(super) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
 
 fn matches(filters: &Filters, container: &Container<'_>) -> bool {
     filters.any("id", |prefix| container.id().starts_with(prefix))
-        && filters.any("name", |pattern| parameters::name_matches(pattern, &container.name()))
+        && filters.any("name", |pattern| name_matches(pattern, &container.name()))
         && filters.any("status", |status| container.status().as_str() == status)
         && filters.any("health", |health| container.health().unwrap_or("none") == health)
         && filters.any("ancestor", |image| container.has_image(image))

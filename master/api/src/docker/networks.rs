@@ -2,12 +2,13 @@
 
 use super::container::{Container, Status, hash};
 use super::describe::NEVER;
-use super::parameters::{Filters, name_matches};
+use super::parameters::Filters;
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::transport::reply::{self, Reply};
 use bramble_core::model::State;
 use bramble_core::redaction::public_labels;
+use bramble_protocol::native::name_matches;
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;

@@ -28,21 +28,6 @@ pub(super) fn time(call: &RequestContext, name: &str) -> Result<Option<Time>, Ap
     Ok(u64::try_from(milliseconds).ok().filter(|milliseconds| *milliseconds > 0).map(Time))
 }
 
-/// Matches a substring of `/name`. Of a regular expression, only the anchors are supported.
-pub(super) fn name_matches(pattern: &str, name: &str) -> bool {
-    let text = pattern
-        .trim_start_matches('^')
-        .trim_start_matches("/?")
-        .trim_start_matches('/')
-        .trim_end_matches('$');
-    match (pattern.starts_with(['^', '/']), pattern.ends_with('$')) {
-        (true, true) => name == text,
-        (true, false) => name.starts_with(text),
-        (false, true) => name.ends_with(text),
-        (false, false) => name.contains(text),
-    }
-}
-
 /// Go clients send a set, and the others a list.
 #[derive(Deserialize)]
 #[serde(untagged)]

@@ -70,7 +70,8 @@ pub(super) fn find(state: &State, name: &str) -> Result<TaskMatch, ApiError> {
     }
     if let Some(container) = Container::find(state, name)
         .ok()
-        .filter(|container| container.instance.owner.is_app() && !container.is_short_id(name))
+        .filter(|container| container.instance.owner.is_app() || container.is_run_named(name))
+        .filter(|container| !container.is_short_id(name))
         && let Some((task_id, agent_id)) = container.last_run()
     {
         return Ok(TaskMatch { task_id, agent_id, running: container.status() == Status::Running });

@@ -1,5 +1,6 @@
 //! A small image made from Debian's static busybox: no registry is needed.
 
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -99,7 +100,7 @@ impl BusyboxImage {
     pub fn save(&self, directory: &Path) -> PathBuf {
         let layer = self.layer();
         let layer_digest = sha256(&layer);
-        let config = serde_json::json!({
+        let config = json!({
             "architecture": self.architecture,
             "os": "linux",
             "history": [{ "created_by": "the harness" }],
@@ -117,7 +118,7 @@ impl BusyboxImage {
         .to_string();
         let config_name = format!("{}.json", sha256(config.as_bytes()));
         let layer_name = format!("{layer_digest}/layer.tar");
-        let manifest = serde_json::json!([{
+        let manifest = json!([{
             "Config": config_name, "RepoTags": [self.name], "Layers": [layer_name],
         }])
         .to_string();
