@@ -3,7 +3,7 @@
 use super::compose_files::project;
 use super::local_paths::{compose, error_of, started};
 use bramble_tests::{
-    Client, Node, OBSERVATION_PERIOD, bramble, e2e, eventually, succeed, throughout,
+    BusyboxImage, Client, Node, OBSERVATION_PERIOD, bramble, e2e, eventually, succeed, throughout,
 };
 use serde_json::json;
 use std::process::Command;
@@ -57,7 +57,8 @@ fn a_project_works_without_its_files_until_it_is_forgotten() {
 
 #[e2e(seconds = 15)]
 fn a_container_has_dockers_name_and_id_everywhere() {
-    let node = started("n1");
+    let node = Node::start();
+    node.load(&BusyboxImage { ports: vec![5432], ..BusyboxImage::new("app", &["sleep", "1000"]) });
     let file = format!(
         "services: {{my_db: {{{SERVICE}, hostname: sql}}, web: {{{SERVICE}, hostname: www, container_name: shop}}}}"
     );
@@ -70,6 +71,10 @@ fn a_container_has_dockers_name_and_id_everywhere() {
     }
     assert_eq!(node.shell("shop", "hostname"), "www\n");
     node.shell("shop", "nslookup -type=a shop-my_db-1.");
+    assert_eq!(
+        node.get("/docker/containers/json")[0]["Ports"],
+        json!([{"PrivatePort": 5432, "Type": "tcp"}])
+    );
     assert!(node.get("/docker/networks").to_string().contains("shop_default"));
     assert!(node.get("/docker/images/json").to_string().contains("app:latest"));
 }

@@ -5,11 +5,14 @@ use crate::cluster::{Cluster, DeployedApp};
 use crate::error::Refusal;
 use crate::image_volumes::add_image_volumes;
 use crate::translate::Input;
+use bramble_core::model::AppId;
 use bramble_protocol::native::{PullPolicy, PullRequest};
 use std::collections::BTreeSet;
 
 /// The label with the digests of a built image. A new image changes it, which restarts the app.
 const LABEL_IMAGE: &str = "com.docker.compose.image";
+/// An image can expose a range of thousands.
+const EXPOSED_PORTS_MAX: usize = 32;
 
 pub(super) fn apply(
     plan: &mut Plan,
@@ -53,6 +56,13 @@ pub(super) fn apply(
         }
     }
     plan.warnings.extend(warnings);
+    for app in plan.apps.iter().map(DeployedApp) {
+        let found = cluster.images.get(app.image()).filter(|found| found.error.is_none());
+        if let Some((service, found)) = plan.spec.services.get_mut(&AppId::new(app.id())).zip(found)
+        {
+            service.exposed = found.ports.iter().copied().take(EXPOSED_PORTS_MAX).collect();
+        }
+    }
     // A run has no volumes of its own.
     if !matches!(request.input, Input::OneOff(_)) {
         let declared =

@@ -138,8 +138,8 @@ impl Plan {
         services.retain(|id, _| cluster.app(id.as_str()).is_some());
         for name in project.service_names().chain(project.inactive.iter().map(String::as_str)) {
             let id = AppId::new(identity.app_id(name));
-            let pin = recorded.services.get(&id).and_then(|service| service.pin.clone());
-            services.insert(id, ProjectService { name: name.into(), pin });
+            let known = recorded.services.get(&id).cloned().unwrap_or_default();
+            services.insert(id, ProjectService { name: name.into(), ..known });
         }
         self.spec = ProjectSpec {
             name: identity.name.clone(),

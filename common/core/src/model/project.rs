@@ -44,6 +44,9 @@ pub struct ProjectService {
     pub name: String,
     /// The node whose paths, devices or network the service uses.
     pub pin: Option<String>,
+    /// The TCP ports that the image exposes. In the app, a change would restart the service.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exposed: Vec<u16>,
 }
 
 /// With `bind`, services mount local paths on the node that has them. With `copy`, deployments send the files.

@@ -256,6 +256,14 @@ fn ports(container: &Container<'_>) -> Vec<ContainerPort> {
             }));
         }
     }
+    let service =
+        container.state.project_of(&app.id).and_then(|record| record.spec.services.get(&app.id));
+    for &port in service.iter().flat_map(|service| &service.exposed) {
+        if ports.iter().all(|listed| listed.port != port) {
+            let address = Ipv4Addr::UNSPECIFIED.to_string();
+            ports.push(ContainerPort { port, protocol: "tcp".into(), published: None, address });
+        }
+    }
     ports
 }
 

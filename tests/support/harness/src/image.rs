@@ -18,6 +18,8 @@ pub struct BusyboxImage {
     pub health: Vec<String>,
     /// The paths of its `VOLUME`s.
     pub volumes: Vec<String>,
+    /// The TCP ports that it exposes.
+    pub ports: Vec<u16>,
     /// The OCI architecture name. Defaults to this host's architecture.
     pub architecture: String,
     /// More files: path in the image, and content.
@@ -39,6 +41,7 @@ impl BusyboxImage {
             user: String::new(),
             working_directory: String::new(),
             health: Vec::new(),
+            ports: Vec::new(),
             volumes: Vec::new(),
             architecture: host_architecture().into(),
             files: Vec::new(),
@@ -110,6 +113,7 @@ impl BusyboxImage {
                 "Entrypoint": self.entrypoint,
                 "User": self.user,
                 "Volumes": serde_json::Map::from_iter(self.volumes.iter().map(|path| (path.clone(), json!({})))),
+                "ExposedPorts": serde_json::Map::from_iter(self.ports.iter().map(|port| (format!("{port}/tcp"), json!({})))),
                 "WorkingDir": self.working_directory,
                 "Healthcheck": { "Test": self.health, "Interval": 500_000_000u64 },
             },
