@@ -180,13 +180,17 @@ impl<'a> DeployedApp<'a> {
             .is_some_and(|all| all.values().any(|secret| secret["source"] == name))
     }
 
+    pub(crate) fn mounts(self) -> impl Iterator<Item = &'a Value> {
+        self.list("/container/volumes")
+    }
+
     pub(crate) fn has_persistent_volumes(self) -> bool {
-        self.list("/container/volumes").any(|mount| mount["persistent"].is_object())
+        self.mounts().any(|mount| mount["persistent"].is_object())
     }
 
     /// Returns the name of each external volume of a provider, and whether it is writable.
     fn external(self, provider: &'static str) -> impl Iterator<Item = (&'a str, bool)> {
-        let mounts = self.list("/container/volumes");
+        let mounts = self.mounts();
         let own = mounts.filter(move |mount| {
             mount["external"]["provider"].as_str().unwrap_or(PROVIDER_NAMED) == provider
         });
@@ -214,7 +218,7 @@ impl<'a> DeployedApp<'a> {
 
     /// Returns the paths and devices that the app takes from its host.
     pub(crate) fn host_paths(self) -> impl Iterator<Item = &'a str> {
-        let paths = self.list("/container/volumes").filter_map(|mount| mount["hostPath"].as_str());
+        let paths = self.mounts().filter_map(|mount| mount["hostPath"].as_str());
         paths
             .filter(|path| path.starts_with('/') && !is_time_zone_path(path))
             .chain(self.parameters("device"))

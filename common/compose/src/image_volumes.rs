@@ -50,15 +50,13 @@ pub(crate) fn add_image_volumes(
     }
 }
 
-/// Adds the image volumes that the apps are `deployed` with, because an app cannot lose a volume.
-pub fn keep_image_volumes(apps: &mut [Value], deployed: &[Value]) {
-    add_image_volumes(apps, &BTreeMap::new(), deployed);
-}
-
 /// Returns those of an image's `declared` paths for which a plan would add a volume to a deployed app.
 pub fn missing_image_volumes(app: &Value, declared: Vec<String>) -> Vec<String> {
     let mounts = |app: &Value| app["container"]["volumes"].as_array().cloned().unwrap_or_default();
     let mut planned = [app.clone()];
+    // The API reports the defaults of an app without volumes.
+    planned[0]["unreachableStrategy"].take();
+    planned[0]["upgradeStrategy"].take();
     add_image_volumes(&mut planned, &[(DeployedApp(app).image().into(), declared)].into(), &[]);
     let added = mounts(&planned[0]).into_iter().skip(mounts(app).len());
     added.filter_map(|volume| volume["containerPath"].as_str().map(String::from)).collect()

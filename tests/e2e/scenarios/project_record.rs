@@ -204,6 +204,36 @@ fn each_of_dockers_commands_has_finished_when_it_returns() {
     assert!(status.success());
 }
 
+#[e2e(seconds = 20)]
+fn a_rollback_skips_failed_revisions_and_protects_the_data_of_a_project_that_is_down() {
+    let node = started("n1");
+    node.load(&BusyboxImage::new("newer", &["sleep", "1000"]));
+    let up = |service: &str| {
+        project(
+            &node,
+            &[("compose.yaml", &format!("services: {{{service}}}\nvolumes: {{data: {{}}}}"))],
+        );
+        here(&node, "-p shop up -d --wait --remove-orphans").output().unwrap();
+    };
+    up(&format!("db: {{{SERVICE}, volumes: ['data:/d']}}"));
+    for code in [1, 2] {
+        up(&format!(
+            "db: {{image: app, volumes: ['data:/d', /anonymous], command: sh -c 'exit {code}'}}"
+        ));
+        eventually("the failure", || {
+            let app = node.get("/v2/apps/shop/db")["app"].take();
+            (app["lastTaskFailure"]["version"] == app["version"]).then_some(())
+        });
+    }
+    succeed(here(&node, "rollback --wait"));
+    assert_eq!(node.get("/v2/apps/shop/db")["app"]["args"], json!(null));
+
+    up("renamed: {image: newer, stop_signal: KILL, volumes: ['data:/d']}");
+    assert!(error_of(here(&node, "rollback")).contains("--allow-volumes"));
+    succeed(here(&node, "down"));
+    assert!(error_of(here(&node, "rollback")).contains("--allow-volumes"));
+}
+
 #[e2e(full, seconds = 30)]
 fn every_subcommand_and_flag_of_docker_compose_is_known() {
     let node = Node::builder().prepare();

@@ -82,6 +82,8 @@ pub struct Revision {
     pub is_edited: bool,
     /// Whether a rollback has replaced this revision.
     pub is_undone: bool,
+    /// Whether a service had failed, and never worked, when it was replaced.
+    pub has_failed: bool,
     pub images: BTreeMap<AppId, PinnedImage>,
 }
 
@@ -141,10 +143,12 @@ impl ProjectRecord {
     }
 
     /// Returns the latest revision that differs from the current one and was not rolled back itself.
+    /// It prefers one that has not failed.
     pub fn rollback_target(&self) -> Option<&Revision> {
         let current = self.revisions.last()?;
-        let mut candidates = self.revisions.iter().rev().filter(|revision| !revision.is_undone);
-        candidates.find(|revision| !revision.is_equivalent_to(current))
+        let kept = self.revisions.iter().rev().filter(|revision| !revision.is_undone);
+        kept.filter(|revision| !revision.is_equivalent_to(current))
+            .min_by_key(|revision| revision.has_failed)
     }
 }
 

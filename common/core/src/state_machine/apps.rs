@@ -103,6 +103,7 @@ pub(super) fn deploy_change(
             events.push(cancellation_event(id, deployment, request.rollback_of.as_ref()));
         }
     }
+    projects::record_failures(state, &draft);
     let images = projects::images_before(state, &draft);
     groups::record_history(state, &draft, &changed);
     groups::put(state, draft.groups);

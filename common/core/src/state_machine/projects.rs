@@ -86,6 +86,25 @@ pub(super) fn images_before(state: &State, draft: &Draft) -> BTreeMap<GroupId, I
     projects.map(|id| (id.clone(), images_of(state, &id))).collect()
 }
 
+/// Marks the current revisions in which a draft replaces a service that has never worked.
+pub(super) fn record_failures(state: &mut State, draft: &Draft) {
+    for (id, new) in &draft.apps {
+        let Some(old) = state.apps.get(id).filter(|_| state.project_of(id).is_some()) else {
+            continue;
+        };
+        let config = old.app.last_config_change;
+        let has_failed = new.as_ref().is_none_or(|new| !new.has_config_of(&old.app))
+            && old.last_failure.as_ref().is_some_and(|failure| failure.version >= config)
+            && !old.known_good.contains(&config)
+            && !state.has_healthy_task(id);
+        if let Some(group) = GroupId::parent_of(id.as_str()).filter(|_| has_failed)
+            && let Some(current) = record_mut(state, &group).revisions.last_mut()
+        {
+            current.has_failed = true;
+        }
+    }
+}
+
 /// Updates the records after a change of apps. An update or a rollback of an image is a revision, whichever
 /// command has caused it.
 pub(super) fn follow(
@@ -103,6 +122,7 @@ pub(super) fn follow(
                 cause,
                 user: None,
                 is_undone: false,
+                has_failed: false,
                 images: images_of(state, id),
                 ..*current
             };
@@ -174,6 +194,7 @@ fn record(state: &mut State, id: &GroupId, commit: &ProjectCommit) {
         contents,
         is_edited: commit.is_edited,
         is_undone: false,
+        has_failed: false,
         images,
     };
     match record.revisions.last_mut() {

@@ -144,7 +144,8 @@ fn overview(context: &Context<'_>, project: &Project<'_>) -> Markup {
 fn revisions(context: &Context<'_>, project: &Project<'_>) -> Markup {
     let t = context.t;
     let Some(record) = project.record else { return empty(t.revisions(), t.no_source(), html! {}) };
-    let has_data = project.services.iter().any(|health| health.record.app.may_migrate_data());
+    let has_data = project.services.is_empty()
+        || project.services.iter().any(|health| health.record.app.may_migrate_data());
     let consequence = if has_data {
         format!("{}\n{}", t.confirm_revision(), t.confirm_revision_data())
     } else {

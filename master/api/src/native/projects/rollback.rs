@@ -6,16 +6,17 @@ use super::{group_of, name_of};
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::transport::reply::{self, Reply};
+use bramble_compose::{keep_persistent_volumes, writes_data_of};
 use bramble_core::command::{ProjectRejection, Rejection};
 use bramble_core::model::{
-    App, GroupId, ProjectRecord, ProjectSpec, Revision, RevisionCause, State,
+    AppId, GroupId, ProjectRecord, ProjectSpec, Revision, RevisionCause, State,
 };
 use bramble_master::propose::ProposeError;
 use bramble_protocol::native::ProjectRequest;
 use bramble_protocol::operations as op;
 use bramble_protocol::rest::app::canonical;
 use http::StatusCode;
-use serde_json::json;
+use serde_json::{Value, json};
 
 pub(crate) async fn roll_back(
     call: &RequestContext,
@@ -41,13 +42,9 @@ pub(crate) async fn roll_back(
             target.number
         )));
     }
+    let latest = Contents::load(call, group, record.revisions.last())?.unwrap_or_default();
     if !op.allow_volumes
-        && let Some(app) = store.read(|state| {
-            state
-                .services_of(group)
-                .find(|app| risks_data(state, app, target, &contents))
-                .map(|app| app.id.clone())
-        })
+        && let Some(app) = store.read(|state| migrated_app(state, group, latest, target, &contents))
     {
         return Err(ApiError::Project(format!(
             "{app} has writable volumes, and its current image may have migrated their data. Nothing was changed. To roll back anyway, add --allow-volumes"
@@ -70,18 +67,35 @@ pub(crate) async fn roll_back(
     Ok(reply::json(StatusCode::OK, &plan))
 }
 
-fn risks_data(state: &State, app: &App, target: &Revision, contents: &Contents) -> bool {
-    let Some(earlier) = contents.apps.get(&app.id) else { return false };
-    let image = app
-        .container
-        .as_ref()
-        .and_then(|container| Some(container.docker.as_ref()?.image.as_str()));
-    let has_other_digest = target
-        .images
-        .get(&app.id)
-        .is_some_and(|pinned| state.pinned_image(app).as_ref() != Some(pinned));
-    app.may_migrate_data()
-        && (has_other_digest || earlier["container"]["docker"]["image"].as_str() != image)
+/// Finds a service whose data would get another image than the one that wrote it last. The service may be down,
+/// or have another name in the `target`.
+fn migrated_app(
+    state: &State,
+    group: &GroupId,
+    mut latest: Contents,
+    target: &Revision,
+    contents: &Contents,
+) -> Option<AppId> {
+    let mut digests = state.projects.get(group)?.revisions.last()?.images.clone();
+    for app in state.services_of(group) {
+        latest.add(app);
+        digests.extend(state.pinned_image(app).map(|image| (app.id.clone(), image)));
+    }
+    let image = |app: &Value| app["container"]["docker"]["image"].clone();
+    let is_migrated = |(id, app): &(&AppId, &Value)| {
+        contents.apps.iter().any(|(earlier_id, earlier)| {
+            let is_renamed =
+                !contents.apps.contains_key(*id) && !latest.apps.contains_key(earlier_id);
+            let has_other_digest = target
+                .images
+                .get(earlier_id)
+                .is_some_and(|pinned| digests.get(*id) != Some(pinned));
+            (earlier_id == *id || is_renamed)
+                && writes_data_of(app, earlier)
+                && (has_other_digest || image(app) != image(earlier))
+        })
+    };
+    latest.apps.iter().find(is_migrated).map(|(id, _)| id.clone())
 }
 
 fn request(
@@ -93,6 +107,9 @@ fn request(
     for (id, app) in &mut contents.apps {
         if let Some(count) = contents.instances.get(id).filter(|count| **count > 0) {
             app["instances"] = (*count).into();
+        }
+        if let Some(deployed) = state.apps.get(id) {
+            keep_persistent_volumes(app, &json!(canonical(&deployed.app)));
         }
         // The service's host may have changed since, by a move or a restore.
         let earlier = contents.spec.services.get_mut(id).and_then(|service| service.pin.as_mut());
@@ -112,14 +129,10 @@ fn request(
         .services_of(group)
         .map(|app| &app.id)
         .filter(|id| !contents.apps.contains_key(*id) && record.spec.services.contains_key(*id));
-    let removed = added.cloned().collect();
-    let mut apps = Vec::from_iter(contents.apps.into_values());
-    let deployed = Vec::from_iter(state.services_of(group).map(|app| json!(canonical(app))));
-    bramble_compose::keep_image_volumes(&mut apps, &deployed);
     ProjectRequest {
-        removed,
+        removed: added.cloned().collect(),
         spec: ProjectSpec { services: contents.spec.services, ..record.spec.clone() },
-        apps,
+        apps: contents.apps.into_values().collect(),
         secrets: contents.secrets.into_iter().map(|(name, value)| (name, Some(value))).collect(),
         ..ProjectRequest::default()
     }

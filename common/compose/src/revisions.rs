@@ -1,0 +1,41 @@
+//! Compares the definitions of two revisions of a project.
+
+use crate::cluster::DeployedApp;
+use bramble_core::model::PROVIDER_FILES;
+use serde_json::Value;
+
+/// The fields whose values persistent volumes restrict.
+const RESIDENT_FIELDS: [&str; 3] = ["residency", "unreachableStrategy", "upgradeStrategy"];
+
+/// Adds the persistent volumes that an app has gained since, because an app cannot lose one.
+pub fn keep_persistent_volumes(earlier: &mut Value, deployed: &Value) {
+    let mut mounts = Vec::from_iter(DeployedApp(earlier).mounts().cloned());
+    let is_gained = |mount: &&Value| {
+        mount["persistent"].is_object()
+            && mounts.iter().all(|own| own["containerPath"] != mount["containerPath"])
+    };
+    let gained = Vec::from_iter(DeployedApp(deployed).mounts().filter(is_gained).cloned());
+    if !gained.is_empty() {
+        mounts.extend(gained);
+        earlier["container"]["volumes"] = mounts.into();
+        for field in RESIDENT_FIELDS {
+            earlier[field] = deployed[field].clone();
+        }
+    }
+}
+
+/// Returns whether two definitions write to the same volume or host path.
+pub fn writes_data_of(app: &Value, other: &Value) -> bool {
+    written(DeployedApp(app)).any(|own| written(DeployedApp(other)).any(|source| source == own))
+}
+
+/// Persistent volumes belong to their app, so its ID stands for them.
+fn written(app: DeployedApp<'_>) -> impl Iterator<Item = &str> {
+    let writable = app
+        .mounts()
+        .filter(|mount| mount["mode"] != "RO" && mount["external"]["provider"] != PROVIDER_FILES);
+    writable.filter_map(move |mount| {
+        let persistent = mount["persistent"].is_object().then(|| app.id());
+        persistent.or(mount["external"]["name"].as_str()).or(mount["hostPath"].as_str())
+    })
+}
