@@ -129,6 +129,11 @@ pub(crate) struct ServedPort<'a> {
 }
 
 impl ServedPort<'_> {
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        self.number == other.number
+            && self.protocols.split(',').any(|protocol| other.has_protocol(protocol))
+    }
+
     pub(crate) fn has_protocol(&self, protocol: &str) -> bool {
         self.protocols.contains(protocol)
     }

@@ -74,7 +74,9 @@ pub enum Refusal {
          `bramble volume move '{volume}' {node}` first"
     )]
     DataElsewhere { app: String, host_use: String, node: String, volume: String, owner: String },
-    #[error("the project binds local paths, so it must be deployed as root on {0}")]
+    #[error(
+        "the project binds local paths, so it must be deployed as root on {0}, or edited in the web UI"
+    )]
     BoundElsewhere(String),
     #[error(
         "the files of the project's local paths are in volumes: {all}. To bind the paths instead, run `bramble \

@@ -4,6 +4,7 @@ use crate::Input;
 use crate::app::{AppDraft, PortMapping};
 use crate::cluster::{Cluster, DeployedApp};
 use crate::error::TranslateError;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The deployed apps that serve each port number and protocol.
@@ -63,7 +64,10 @@ pub(crate) fn check(
                 Some(other) => (app_conflict(number, other), false),
                 None => continue,
             };
-            let is_deployed = replaces_apps && users.iter().any(|user| user.id() == id);
+            let is_deployed = replaces_apps
+                && users
+                    .iter()
+                    .any(|user| user.id() == id && !(user.is_stopped() && rival.is_some()));
             if is_fatal && !is_deployed {
                 return Err(TranslateError::at(&id, problem));
             }
@@ -71,6 +75,27 @@ pub(crate) fn check(
         }
     }
     Ok(notes)
+}
+
+/// Checks that the stopped service `id` can start beside the deployed `apps`.
+///
+/// # Errors
+/// A running app has taken one of its published ports.
+pub fn check_start(id: &str, apps: &[Value]) -> Result<(), TranslateError> {
+    let all = || apps.iter().map(DeployedApp);
+    let Some(app) = all().find(|app| app.id() == id && app.is_stopped() && app.is_on_networks())
+    else {
+        return Ok(());
+    };
+    let is_apart = |other: &DeployedApp<'_>| {
+        app.pinned_node().zip(other.pinned_node()).is_some_and(|(own, other)| own != other)
+    };
+    for other in all().filter(|other| !other.is_stopped() && !is_apart(other)) {
+        if let Some(port) = app.ports().find(|own| other.ports().any(|port| port.overlaps(own))) {
+            return Err(TranslateError::at(id, port_in_use(port.number, other.id())));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether a published port would take connections from `other`, or get none. Apps that are

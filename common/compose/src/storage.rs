@@ -2,7 +2,7 @@
 //! client must create before it deploys the apps.
 
 use crate::app::{AppDraft, Volume};
-use crate::cluster::{Cluster, ExistingVolume, PathUse, Storage, source_path};
+use crate::cluster::{Cluster, DeployedApp, ExistingVolume, PathUse, Storage, source_path};
 use crate::declaration::{Declaration, PendingMount, SecretUpload, Source};
 use crate::error::TranslateError;
 use crate::local_paths::{
@@ -214,6 +214,14 @@ impl Resolver<'_> {
             .any(|volume| volume["containerPath"] == target && volume["secret"].is_string())
     }
 
+    fn has_sent_files_at(&self, draft: &AppDraft, target: &str) -> bool {
+        let mut mounts =
+            self.cluster.app(&draft.id()).into_iter().flat_map(|app| DeployedApp(app).mounts());
+        mounts.any(|mount| {
+            mount["containerPath"] == target && mount["external"]["provider"] == PROVIDER_FILES
+        })
+    }
+
     fn can_upload(&self, source: &Source) -> bool {
         match source {
             Source::Path(path) => self.kind_of(path) == Some(PathKind::File),
@@ -303,6 +311,17 @@ impl Resolver<'_> {
             }
             (_, Some(PathKind::File)) if is_written && self.cluster.is_current && !is_spread => {
                 self.named(draft, pending, file_volume)?.seed = Some(source.into());
+            }
+            (SourceKind::Local, None)
+                if self.has_files() && self.has_sent_files_at(draft, &mount.target) =>
+            {
+                return Err(TranslateError::at(
+                    location,
+                    format!(
+                        "{source} does not exist, so {} would lose the files that were sent for it. Create it, or remove the mount",
+                        draft.name
+                    ),
+                ));
             }
             (SourceKind::Local, None) if self.exists(&file_volume) => {
                 self.named(draft, pending, file_volume)?;

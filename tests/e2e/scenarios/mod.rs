@@ -45,6 +45,7 @@ mod monitoring;
 mod networks;
 mod pod_survival;
 mod pods;
+mod project_lifecycle;
 mod project_networks;
 mod project_record;
 mod project_sequences;

@@ -7,10 +7,10 @@ use crate::commands::data::project_files::remove_unused_files;
 use crate::commands::data::volumes;
 use crate::commands::terminal::confirm;
 use crate::commands::wait::{self, Until, WaitArgs};
-use crate::commands::workloads::groups::warn_of_unreachable;
-use crate::commands::workloads::groups::{self, Action};
+use crate::commands::workloads::groups::{self, Action, warn_of_unreachable};
 use crate::output::note;
 use anyhow::{Result, ensure};
+use bramble_core::model::LocalPaths;
 use bramble_protocol::native::{ProjectPatch, VolumeState, VolumeView};
 use bramble_protocol::operations as op;
 use clap::Args;
@@ -174,6 +174,14 @@ pub(super) async fn down(
     if is_whole && client.is_local() {
         // A node without an agent, or of an earlier version, has no binds.
         let _nothing_bound = client.send(op::BindPaths::new(&group), &<_>::default()).await;
+        if let Some(spec) =
+            record.map(|record| record.spec).filter(|spec| spec.local_paths == LocalPaths::Bind)
+        {
+            let own = Some(client.call(op::GetLocalNode::new()).await?.parse()?.name);
+            if spec.home == own || spec.services.values().any(|service| service.pin == own) {
+                client.send(op::ChangeProject::new(&group), &ProjectPatch::Unbind {}).await?;
+            }
+        }
     }
     Ok(0)
 }

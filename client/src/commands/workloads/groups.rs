@@ -141,3 +141,15 @@ pub async fn wait_like_docker(client: &Client, action: Action, apps: &[App], wai
         note!("warning: {error:#}");
     }
 }
+
+/// Fails if an action would start a container whose port another one has taken.
+pub async fn check_ports(client: &Client, action: Action, apps: &[App]) -> Result<()> {
+    let stopped =
+        Vec::from_iter(apps.iter().filter(|app| app.instances == 0 && app.has_docker_lifecycle()));
+    if action != Action::Stop && !stopped.is_empty() {
+        let response = client.apps().await?;
+        let all = response.json["apps"].as_array().map_or(&[][..], Vec::as_slice);
+        stopped.iter().try_for_each(|app| bramble_compose::check_start(&app.id, all))?;
+    }
+    Ok(())
+}

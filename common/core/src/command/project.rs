@@ -31,6 +31,8 @@ pub enum ProjectChange {
     Move { home: String, unpin: bool },
     /// Lets the next deployment give these services the images that were pulled last.
     ReleaseImages(BTreeSet<AppId>),
+    /// Records that root has withdrawn the permission for the bound paths.
+    Unbind,
     /// Removes the project's secrets that nothing uses.
     RemoveSecrets,
     /// Removes them and the record.

@@ -22,6 +22,8 @@ pub struct ProjectRecord {
     pub holds: BTreeMap<AppId, ImageHold>,
     /// The secrets that deployments have stored. They are removed with the record.
     pub secrets: BTreeSet<String>,
+    /// The paths that the last deployment has bound, and whether each is writable. The node has the permission itself.
+    pub bound_paths: BTreeMap<String, bool>,
 }
 
 /// The properties of a project that its apps do not record.
@@ -215,6 +217,15 @@ impl State {
     pub fn held_digest(&self, app: &AppId, image: &str, tagged: &str) -> Option<&str> {
         let hold = self.project_of(app)?.holds.get(app)?;
         (hold.image.name == image && hold.rejected == tagged).then_some(&*hold.image.digest)
+    }
+
+    /// Returns the sent files and built images of the projects that are down. Their next `up` needs them.
+    pub fn images_of_stored_projects(&self) -> impl Iterator<Item = &String> {
+        self.image_names.keys().filter(|name| {
+            project_of_image(name).map(|name| GroupId::new(format!("/{name}"))).is_some_and(|id| {
+                self.projects.contains_key(&id) && self.services_of(&id).next().is_none()
+            })
+        })
     }
 
     /// Returns the secrets that users manage.

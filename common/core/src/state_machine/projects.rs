@@ -177,7 +177,15 @@ fn record(state: &mut State, id: &GroupId, commit: &ProjectCommit) {
     }
     let at = state.now;
     let images = images_of(state, id);
+    let read =
+        state.services_of(id).flat_map(App::bound_paths).map(|path| (path.to_string(), false));
+    let written = state
+        .services_of(id)
+        .flat_map(App::written_bound_paths)
+        .map(|path| (path.to_string(), true));
+    let bound_paths = read.chain(written).collect();
     let record = record_mut(state, id);
+    record.bound_paths = bound_paths;
     record.spec = commit.spec.clone();
     record.holds.retain(|app, _| commit.spec.services.contains_key(app));
     record.secrets.extend(commit.secrets.keys().filter(|name| !is_contents_secret(name)).cloned());
@@ -295,6 +303,7 @@ pub(super) fn change(
         }
         ProjectChange::Remove => remove(state, id),
         ProjectChange::RemoveSecrets => remove_secrets(state, id),
+        ProjectChange::Unbind => record_mut(state, id).bound_paths.clear(),
         ProjectChange::ReleaseImages(apps) => {
             record_mut(state, id).holds.retain(|app, _| !apps.contains(app))
         }

@@ -210,6 +210,8 @@ pub enum ProjectPatch {
     ReleaseImages(BTreeSet<AppId>),
     /// Remove the project's secrets that nothing uses.
     RemoveSecrets {},
+    /// Record that the permission for the bound paths was withdrawn.
+    Unbind {},
 }
 
 /// One item of `GET /v1/bramble/containers`: an instance as the Docker socket shows it.

@@ -177,7 +177,7 @@ pub(crate) async fn prune(call: &RequestContext) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &images))
 }
 
-/// Returns the fully qualified image names used by any job or by any version of an app or pod.
+/// Returns the fully qualified image names used by any job, stored project, or version of an app or pod.
 fn referenced_images(state: &State) -> BTreeSet<String> {
     let records = state.apps.values().chain(state.terminating.values());
     let versions = records.flat_map(|record| record.versions.iter().chain([&record.app]));
@@ -185,6 +185,7 @@ fn referenced_images(state: &State) -> BTreeSet<String> {
     versions
         .flat_map(|app| app.images().flat_map(move |image| [pinned(app, &image), image]))
         .chain(state.image_users().into_keys())
+        .chain(state.images_of_stored_projects().cloned())
         .collect()
 }
 

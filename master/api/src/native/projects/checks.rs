@@ -203,11 +203,15 @@ fn explain(state: &State, unplaced: &Unplaced) -> String {
 /// Finds a path or an image of an app that only the project's directory can provide.
 fn missing_files(deployment: Deployment<'_>, state: &State, app: &App) -> Option<String> {
     let services = || state.services_of(deployment.group);
+    let recorded =
+        |path: &str| state.projects.get(deployment.group)?.bound_paths.get(path).copied();
     let unbound = app
         .bound_paths()
+        .filter(|path| recorded(path).is_none())
         .find(|path| !services().flat_map(App::bound_paths).any(|own| own == *path));
     let widened = app
         .written_bound_paths()
+        .filter(|path| recorded(path) != Some(true))
         .find(|path| !services().flat_map(App::written_bound_paths).any(|own| own == *path));
     let is_gone = |image: String| {
         project_of_image(&image).is_some() && !state.image_names.contains_key(&image)

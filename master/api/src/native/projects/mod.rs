@@ -84,6 +84,7 @@ pub(crate) async fn patch(
             unpin,
         },
         ProjectPatch::ReleaseImages(apps) => ProjectChange::ReleaseImages(apps),
+        ProjectPatch::Unbind {} => ProjectChange::Unbind,
         ProjectPatch::RemoveSecrets {} => ProjectChange::RemoveSecrets,
     };
     commit(call, name, change).await
