@@ -99,9 +99,16 @@ fn other_writers(
             });
             let is_shared = is_own
                 || plan.resources.volumes.get(volume).is_none_or(|planned| planned.is_external);
+            // Starting the project by its name also starts a stopped orphan.
+            let mounts = |app: DeployedApp<'_>| app.written_volumes().any(|name| name == volume);
+            let may_write = |other: DeployedApp<'_>| {
+                let is_orphan = orphans.iter().any(|orphan| orphan.id() == other.id());
+                writes(other, volume)
+                    || (is_orphan && mounts(other) && !deployed.is_some_and(mounts))
+            };
             for other in cluster
                 .deployed()
-                .filter(|other| writes(*other, volume) && stays(other.id()))
+                .filter(|other| may_write(*other) && stays(other.id()))
                 .map(DeployedApp::id)
             {
                 let is_intended = match whole.app(other) {

@@ -104,7 +104,10 @@ fn a_renamed_service_does_not_become_a_second_writer() {
     let mut cluster = deployed(DATABASE);
     add_data(&mut cluster, "n2");
     let renamed = DATABASE.replace("db:", "sql:");
-    assert!(plan_on("n2", &renamed, &cluster).unwrap_err().contains("--remove-orphans"));
+    for instances in [1, 0] {
+        cluster.apps[0]["instances"] = instances.into();
+        assert!(plan_on("n2", &renamed, &cluster).unwrap_err().contains("--remove-orphans"));
+    }
     cluster.removes_orphans = true;
     assert_eq!(plan_on("n2", &renamed, &cluster).unwrap().removed[0].as_str(), "/shop/db");
 }
