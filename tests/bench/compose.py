@@ -48,7 +48,7 @@ def everyday_commands(compose: list[str], directory: pathlib.Path, rounds: int) 
         for name, (line, _) in COMMANDS.items():
             times[name].append(timed(["sh", "-c", f"{shlex.join(compose)} {line}"], directory))
         for copy in ("piped", "copied"):
-            assert filecmp.cmp(directory / "data", directory / copy, shallow=False), f"the {copy} file differs"
+            assert filecmp.cmp(directory / "data", directory / copy, shallow=False), f"{copy} differs"
             (directory / copy).unlink()
         timed(compose, directory, "down")
     # The first round pulls the image.
