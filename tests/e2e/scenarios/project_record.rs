@@ -54,18 +54,23 @@ fn a_project_works_without_its_files_until_it_is_forgotten() {
 }
 
 #[e2e(seconds = 10)]
-fn a_service_keeps_running_if_its_new_version_does_not_fit() {
+fn a_service_keeps_running_if_its_new_version_cannot_start() {
     let node = started("n1");
     project(&node, &[("compose.yaml", &format!("services: {{web: {{{SERVICE}}}}}"))]);
     succeed(here(&node, "up -d --wait"));
     let before = node.get("/v2/apps/shop/web")["app"]["version"].take();
-    project(
-        &node,
-        &[("compose.yaml", &format!("services: {{web: {{{SERVICE}, mem_reservation: 900g}}}}"))],
-    );
-    let error = error_of(here(&node, "up -d"));
-    assert!(error.contains("fits on no reachable node"), "{error}");
-    assert_eq!(node.get("/v2/apps/shop/web")["app"]["version"], before);
+    for (key, problem) in [
+        ("mem_reservation: 900g", "fits on no reachable node"),
+        ("secrets: [key]", "wait for shop/key"),
+    ] {
+        let file = format!(
+            "services: {{web: {{{SERVICE}, {key}}}}}\nsecrets: {{key: {{file: ./missing}}}}"
+        );
+        project(&node, &[("compose.yaml", &file)]);
+        let error = error_of(here(&node, "up -d"));
+        assert!(error.contains(problem), "{error}");
+        assert_eq!(node.get("/v2/apps/shop/web")["app"]["version"], before);
+    }
 }
 
 #[e2e(seconds = 15)]

@@ -41,7 +41,7 @@ pub(super) fn apply(
             plan.apps.iter_mut().find(|app| DeployedApp(app).id() == identity.app_id(service));
         app.ok_or_else(|| Refusal::UnknownService(service.clone()))?["instances"] = (*count).into();
     }
-    plan.warnings.extend(abandoned_copies(&whole, identity, cluster));
+    plan.warnings.extend(abandoned_volumes(&whole, identity, cluster));
     if !options.force {
         plan.accepted_writers = other_writers(plan, &whole, &orphans, identity, cluster)?;
     }
@@ -135,10 +135,11 @@ fn other_writers(
     Ok(accepted)
 }
 
-/// Names the volumes of local paths that a deployed app mounts and that its new definition does not.
-fn abandoned_copies(plan: &Plan, identity: &Identity, cluster: &Cluster) -> Vec<String> {
-    let unused = identity
-        .copies(cluster)
+/// Names the volumes that a deployed app mounts and that its new definition does not.
+fn abandoned_volumes(plan: &Plan, identity: &Identity, cluster: &Cluster) -> Vec<String> {
+    let unused = cluster
+        .volumes()
+        .filter_map(|volume| volume.name.as_deref())
         .filter(|name| !plan.definitions().any(|app| app.mounts_volume(name)));
     let warning = |name| {
         let app = cluster

@@ -122,3 +122,12 @@ fn a_failed_lookup_refuses_only_a_new_image() {
     cluster.apps.clear();
     assert!(plan_on("n2", DATABASE, &cluster).unwrap_err().contains("volumes are unknown"));
 }
+
+#[test]
+fn a_plan_warns_of_a_volume_that_it_detaches() {
+    let mut cluster = deployed(DATABASE);
+    add_data(&mut cluster, "n2");
+    let warnings =
+        plan_on("n2", &DATABASE.replace("data:/d", "typo:/d"), &cluster).unwrap().warnings;
+    assert!(warnings.concat().contains("no longer mounts the volume shop_data"), "{warnings:?}");
+}

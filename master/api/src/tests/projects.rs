@@ -58,7 +58,7 @@ async fn the_second_of_two_edits_changes_nothing() {
 #[tokio::test]
 async fn an_error_has_its_line_and_the_master_reads_no_file() {
     let node = node().await;
-    for key in ["ports: [eighty]", "env_file: /etc/os-release"] {
+    for key in ["ports: [eighty]", "enviroment: [A=b]", "env_file: /etc/os-release"] {
         let response = submit(&node, &draft(&node, &format!("{FILE}    {key}\n"), "a").await).await;
         assert_eq!(response.json()["details"][0]["path"], "/files/compose.yaml:6", "{response:?}");
     }

@@ -8,7 +8,9 @@ use crate::native::invalid;
 use crate::native::plan::change;
 use bramble_compose::{IMAGE_VOLUME_MIB, Refusal, project_id};
 use bramble_core::command::{ProjectRejection, Rejection};
-use bramble_core::model::{App, AppId, BYTES_PER_MIB, Offer, State, project_of_image, secret_name};
+use bramble_core::model::{
+    App, AppId, BYTES_PER_MIB, Offer, RevisionCause, State, project_of_image, secret_name,
+};
 use bramble_core::scheduler::{Unplaced, forecast_project, of_reachable_agents};
 use bramble_master::propose::ProposeError;
 use bramble_protocol::native::{PlannedAction, PlannedChange, ProjectPlan};
@@ -96,6 +98,12 @@ pub(super) fn plan(
             return Err(ApiError::Project(Refusal::NeedsDirectory(what).to_string()));
         }
         dangers.extend(uncovered_data(state, app));
+        let restarts = |change: &PlannedChange| {
+            change.id == app.id.as_str() && change.action == PlannedAction::Restart
+        };
+        if plan.changes.iter().any(restarts) {
+            dangers.extend(missing_secret(deployment, state, app));
+        }
         let is_held = |image: String| {
             state
                 .pulled_digest(&image)
@@ -109,8 +117,13 @@ pub(super) fn plan(
         }
     }
     if !dangers.is_empty() && !request.options.unchecked {
+        let advice = if deployment.cause == RevisionCause::Browser {
+            ""
+        } else {
+            ". To deploy anyway, add --force"
+        };
         return Err(ApiError::Project(format!(
-            "{}. Nothing was changed. To deploy anyway, add --force",
+            "{}. Nothing was changed{advice}",
             dangers.join(". ")
         )));
     }
@@ -220,13 +233,28 @@ fn missing_files(deployment: Deployment<'_>, state: &State, app: &App) -> Option
     path.or_else(|| app.images().any(is_gone).then(|| format!("a file or an image of {}", app.id)))
 }
 
+/// Finds a secret for which a running service would stop and then wait.
+fn missing_secret(deployment: Deployment<'_>, state: &State, app: &App) -> Option<String> {
+    let exists = |name: &String| {
+        state.secrets.contains_key(name) || deployment.request.secrets.contains_key(name)
+    };
+    let name =
+        app.task_secrets().into_iter().map(|secret| secret.source).find(|name| !exists(name))?;
+    is_running(state, app).then(|| {
+        format!("{} would stop and wait for {name}. Add that file or secret first", app.id)
+    })
+}
+
+fn is_running(state: &State, app: &App) -> bool {
+    state
+        .instances_of(&app.id)
+        .flat_map(|instance| &instance.task)
+        .any(|task| task.started_at.is_some())
+}
+
 /// A service that started without its image's volume has that data in its container.
 fn uncovered_data(state: &State, app: &App) -> Option<String> {
     let old = &state.apps.get(&app.id)?.app;
-    let is_running = state
-        .instances_of(&app.id)
-        .flat_map(|instance| &instance.task)
-        .any(|task| task.started_at.is_some());
     let has_same_image =
         state.pinned_image(old).is_some_and(|image| state.pinned_image(app) == Some(image));
     let mounts = |app: &App| app.container.as_ref().map_or(0, |container| container.volumes.len());
@@ -236,7 +264,7 @@ fn uncovered_data(state: &State, app: &App) -> Option<String> {
         *bytes == IMAGE_VOLUME_MIB * BYTES_PER_MIB
             && old.local_volumes().all(|(own, _)| own != *path)
     })?;
-    (is_running && has_same_image && only_adds && old.policy().has_docker_lifecycle()).then(|| {
+    (is_running(state, app) && has_same_image && only_adds && old.policy().has_docker_lifecycle()).then(|| {
         let name = app.id.as_str().trim_start_matches('/');
         format!("{name} runs without its image's volume at {path}, so its files there would be lost. Save them with `bramble cp {name}:{path} .`")
     })

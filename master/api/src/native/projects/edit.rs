@@ -82,7 +82,18 @@ pub(crate) async fn edit(
     let load = {
         let source = source.clone();
         let name = identity.name.clone();
-        move || load_stored(&source, &name, &[])
+        let earlier = earlier.clone();
+        move || {
+            let project = load_stored(&source, &name, &[])?;
+            // A file that the CLI has deployed with an unknown key stays editable.
+            let was_invalid = || {
+                load_stored(&earlier, &name, &[]).is_ok_and(|earlier| earlier.validate().is_err())
+            };
+            match project.validate() {
+                Err(error) if !was_invalid() => Err(error),
+                _ => Ok(project),
+            }
+        }
     };
     let project = planning::blocking(load).await?.map_err(|error| located(error, &source))?;
     let notes = adopt_edited_files(&project, &mut source, &earlier)
