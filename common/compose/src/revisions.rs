@@ -1,6 +1,7 @@
 //! Compares the definitions of two revisions of a project.
 
 use crate::cluster::DeployedApp;
+use crate::planner::LABEL_IMAGE;
 use bramble_core::model::PROVIDER_FILES;
 use serde_json::Value;
 
@@ -22,6 +23,16 @@ pub fn keep_persistent_volumes(earlier: &mut Value, deployed: &Value) {
             earlier[field] = deployed[field].clone();
         }
     }
+}
+
+/// Returns whether a later build has replaced an earlier definition's image under the same name.
+pub fn was_rebuilt(earlier: &Value, latest: &Value) -> bool {
+    let [earlier, latest] = [earlier, latest].map(DeployedApp);
+    earlier.image() == latest.image()
+        && earlier
+            .label(LABEL_IMAGE)
+            .zip(latest.label(LABEL_IMAGE))
+            .is_some_and(|(old, new)| old != new)
 }
 
 /// Returns whether two definitions write to the same volume or host path.

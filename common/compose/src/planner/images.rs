@@ -10,7 +10,7 @@ use bramble_protocol::native::{PullPolicy, PullRequest};
 use std::collections::BTreeSet;
 
 /// The label with the digests of a built image. A new image changes it, which restarts the app.
-const LABEL_IMAGE: &str = "com.docker.compose.image";
+pub(crate) const LABEL_IMAGE: &str = "com.docker.compose.image";
 /// An image can expose a range of thousands.
 const EXPOSED_PORTS_MAX: usize = 32;
 
@@ -39,7 +39,10 @@ pub(super) fn apply(
     let mut warnings = BTreeSet::new();
     for app in plan.definitions() {
         let Some(found) = cluster.images.get(app.image()) else { continue };
-        warnings.extend(found.warning());
+        // A dry run has not built the image.
+        let is_unbuilt =
+            request.options.tolerates_unknown_images && app.label(LABEL_IMAGE).is_some();
+        warnings.extend(found.warning().filter(|_| !is_unbuilt));
         let Some(error) = found.error.clone().filter(|_| !request.options.tolerates_unknown_images)
         else {
             continue;

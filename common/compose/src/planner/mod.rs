@@ -10,6 +10,7 @@ mod placement;
 mod requests;
 
 pub use identity::{Identity, Naming};
+pub(crate) use images::LABEL_IMAGE;
 
 use crate::cluster::{Cluster, DeployedApp};
 use crate::error::{Refusal, TranslateError};

@@ -108,3 +108,15 @@ async fn only_the_projects_operators_see_its_source() {
         assert_eq!(response.text.contains("private remark"), status == 200);
     }
 }
+
+#[tokio::test]
+async fn a_rollback_is_refused_if_its_image_was_rebuilt() {
+    let node = node().await;
+    let file = format!("{FILE}    labels: {{com.docker.compose.image: $MODE}}\n");
+    for build in ["first", "second"] {
+        assert_eq!(submit(&node, &draft(&node, &file, build).await).await.status, 200);
+    }
+    let response = node.request("POST", "/v1/bramble/projects/shop/rollback?force=true", "").await;
+    assert!(response.text.contains("a later build"), "{response:?}");
+    assert_eq!(mode(&node).await, "second");
+}

@@ -6,7 +6,7 @@ use super::{group_of, name_of};
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::transport::reply::{self, Reply};
-use bramble_compose::{keep_persistent_volumes, writes_data_of};
+use bramble_compose::{keep_persistent_volumes, was_rebuilt, writes_data_of};
 use bramble_core::command::{ProjectRejection, Rejection};
 use bramble_core::model::{
     AppId, GroupId, ProjectRecord, ProjectSpec, Revision, RevisionCause, State,
@@ -43,6 +43,15 @@ pub(crate) async fn roll_back(
         )));
     }
     let latest = Contents::load(call, group, record.revisions.last())?.unwrap_or_default();
+    let is_gone = |(id, app): &(&AppId, &Value)| {
+        latest.apps.get(*id).is_some_and(|latest| was_rebuilt(app, latest))
+    };
+    if let Some((app, _)) = contents.apps.iter().find(is_gone) {
+        return Err(ApiError::Project(format!(
+            "a later build has replaced the image of {app}. Nothing was changed. Build the earlier source again, \
+             and give each build its own tag in `image` to make rollbacks possible"
+        )));
+    }
     if !op.allow_volumes
         && let Some(app) = store.read(|state| migrated_app(state, group, latest, target, &contents))
     {
