@@ -16,7 +16,7 @@ texts! {
     directory: "Directory", "디렉터리", "目录", "ディレクトリ";
     duplicate_name: "This name is used twice.", "이 이름이 두 번 사용되었습니다.", "此名称重复。", "この名前は重複しています。";
     edit_project: "Edit project", "프로젝트 편집", "编辑项目", "プロジェクトを編集";
-    edited_meanwhile: "Someone else has changed the project since you opened it. Your version would replace theirs.", "프로젝트를 연 후 다른 사용자가 변경했습니다. 계속하면 그 변경을 덮어씁니다.", "在你打开项目后，其他人已对其进行更改。你的版本将覆盖这些更改。", "開いた後に他のユーザーがプロジェクトを変更しました。続行するとその変更を上書きします。";
+    edited_meanwhile: "The project has changed since you opened it. Your version would replace that change.", "프로젝트를 연 후 변경되었습니다. 계속하면 그 변경을 덮어씁니다.", "在你打开项目后，项目已被更改。你的版本将覆盖这些更改。", "開いた後にプロジェクトが変更されました。続行するとその変更を上書きします。";
     file_content: "Content", "내용", "内容", "内容";
     file_name: "File name", "파일 이름", "文件名", "ファイル名";
     home_node: "Home node", "홈 노드", "主节点", "ホームノード";
@@ -29,6 +29,7 @@ texts! {
     plan_scale: "Is scaled", "스케일 조정", "扩缩容", "スケール";
     plan_unchanged: "Unchanged", "변경 없음", "无变化", "変更なし";
     plan_update: "Changes without a restart", "재시작 없이 변경", "无需重启即更改", "再起動なしで変更";
+    project_files: "Files", "파일", "文件", "ファイル";
     project_files_hint: "Env files, and config files of up to 64 KiB that services mount read-only.", "env 파일과 서비스가 읽기 전용으로 마운트하는 최대 64 KiB의 설정 파일입니다.", "env 文件，以及服务以只读方式挂载的配置文件（最大 64 KiB）。", "env ファイルと、サービスが読み取り専用でマウントする 64 KiB までの設定ファイルです。";
     projects_without_services: "Projects without services", "서비스가 없는 프로젝트", "没有服务的项目", "サービスのないプロジェクト";
     remove_services: "Remove services", "서비스 제거", "移除服务", "サービスを削除";

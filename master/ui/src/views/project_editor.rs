@@ -42,7 +42,7 @@ pub(crate) fn view(context: &Context<'_>, name: &str) -> Option<View> {
                         (Input::required(t.name(), "name").example("DB_PASSWORD"))
                         (Input::new(t.value(), "value"))
                     })) }
-                    section { (rows(t, "files", heading(t.files(), t.project_files_hint()), t.add_file(), html! {
+                    section { (rows(t, "files", heading(t.project_files(), t.project_files_hint()), t.add_file(), html! {
                         (Input::required(t.file_name(), "name").example("nginx.conf"))
                         (Input { kind: "textarea", wide: true, ..Input::new(t.file_content(), "value") })
                     })) }

@@ -269,6 +269,9 @@ def deploy_project(page: Page, effect: str) -> None:
 
 def edit_and_roll_back_project(page: Page) -> None:
     link(page, "Edit").click()
+    fill(page, {"compose.yaml": "\n" * 200})
+    numbers, text = page.locator(".numbered > *").evaluate_all("all => all.map((one) => one.scrollHeight)")
+    assert abs(numbers - text) < text / 50, "the line numbers are not beside their lines"
     broken = COMPOSE.replace("9999:80", "eighty")
     fill(page, {"compose.yaml": broken})
     button(page, "Review changes").click()
