@@ -1,19 +1,20 @@
 //! Both ends of `bramble cp`: a tar archive of a path, and its extraction by the rules of `docker cp`.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use tar::{Archive, Builder, Entry, EntryType};
 
 /// The name in an archive of a source that is copied. Its real name travels separately.
 pub const SOURCE_NAME: &str = ".";
+const BUFFER_BYTES: usize = 128 << 10;
 
 /// Writes an archive of a file or directory, in which it has the name `name`. Symlinks are not followed.
 ///
 /// # Errors
 /// A file cannot be read, or the archive cannot be written.
 pub fn pack(path: &Path, name: &str, output: impl Write) -> io::Result<()> {
-    let mut archive = Builder::new(output);
+    let mut archive = Builder::new(BufWriter::with_capacity(BUFFER_BYTES, output));
     archive.follow_symlinks(false);
     archive.sparse(false);
     let mut pending = vec![(path.to_path_buf(), Path::new(name).to_path_buf())];
@@ -45,7 +46,7 @@ pub fn unpack(input: impl Read, destination: &Path, name: Option<&str>) -> io::R
         fs::remove_file(link).map_err(at(link))?;
     }
     let root = child.unwrap_or_else(|| destination.into());
-    let mut archive = Archive::new(input);
+    let mut archive = Archive::new(BufReader::with_capacity(BUFFER_BYTES, input));
     archive.set_preserve_mtime(true);
     for (number, entry) in archive.entries()?.enumerate() {
         let mut entry = entry?;
@@ -78,7 +79,10 @@ fn write_file(entry: &mut Entry<'_, impl Read>, path: &Path) -> io::Result<()> {
         EntryType::Symlink => entry.unpack(path).map(drop),
         // The file is written in place, because it may be a mount point.
         EntryType::Regular => {
-            io::copy(entry, &mut File::create(path)?)?;
+            io::copy(
+                &mut BufReader::with_capacity(BUFFER_BYTES, &mut *entry),
+                &mut File::create(path)?,
+            )?;
             set_mode(path, entry.header().mode()?)
         }
         _ => Err(io::Error::other("the source is not a file, a directory or a symlink")),

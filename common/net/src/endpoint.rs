@@ -176,6 +176,7 @@ impl Default for EndpointOptions {
 #[derive(Debug)]
 pub struct Endpoint {
     quic: quinn::Endpoint,
+    loopback_server: watch::Sender<Option<Arc<quinn::ServerConfig>>>,
     options: EndpointOptions,
     identity: RwLock<Option<Arc<ClientConfigs>>>,
     ready: Mutex<mpsc::Receiver<Link>>,
@@ -238,13 +239,15 @@ impl Endpoint {
         let quic = quinn::Endpoint::new(config, None, port.0, Arc::new(quinn::TokioRuntime))
             .map_err(EndpointError::Socket)?;
         let (sender, ready) = mpsc::channel(READY_LINKS_MAX);
-        let acceptor = tokio::spawn(accept_loop(quic.clone(), sender));
+        let loopback_server = watch::Sender::new(None);
+        let acceptor = tokio::spawn(accept_loop(quic.clone(), loopback_server.subscribe(), sender));
         let endpoint = Endpoint {
             quic,
             options,
             identity: RwLock::new(None),
             ready: Mutex::new(ready),
             acceptor,
+            loopback_server,
             incarnation: rand::random::<u64>().max(1),
             heartbeat: watch::Sender::default(),
             dismissal: watch::Sender::new(None),
@@ -315,7 +318,11 @@ impl Endpoint {
         let config = match alpn {
             Alpn::Agent => {
                 let (mut config, heartbeat) = (configs.agent.clone(), *self.heartbeat.borrow());
-                config.transport_config(transport::client_transport(self.options, heartbeat));
+                config.transport_config(transport::client_transport(
+                    self.options,
+                    heartbeat,
+                    transport::Path::to(addr),
+                ));
                 config
             }
             Alpn::Raft => configs.raft.clone(),
@@ -423,7 +430,11 @@ pub fn issued_by(connection: &quinn::Connection, ca: &[u8]) -> bool {
 }
 
 /// Accepts connections and runs each handshake in its own task.
-async fn accept_loop(quic: quinn::Endpoint, ready: mpsc::Sender<Link>) {
+async fn accept_loop(
+    quic: quinn::Endpoint,
+    loopback_server: watch::Receiver<Option<Arc<quinn::ServerConfig>>>,
+    ready: mpsc::Sender<Link>,
+) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let joins = Arc::new(Semaphore::new(JOINS_MAX));
     while let Some(incoming) = quic.accept().await {
@@ -438,7 +449,12 @@ async fn accept_loop(quic: quinn::Endpoint, ready: mpsc::Sender<Link>) {
             continue;
         }
         let (ready, joins) = (ready.clone(), joins.clone());
-        let (addr, connecting) = (incoming.remote_address(), incoming.accept());
+        let addr = incoming.remote_address();
+        let for_loopback = loopback_server.borrow().clone();
+        let connecting = match (transport::Path::to(addr), for_loopback) {
+            (transport::Path::Loopback, Some(config)) => incoming.accept_with(config),
+            _ => incoming.accept(),
+        };
         tokio::spawn(async move {
             match accept_link(connecting, addr, joins).await {
                 // Sending fails only if the endpoint is closed, in which case the link is not

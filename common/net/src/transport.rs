@@ -7,8 +7,8 @@
 use super::endpoint::{Alpn, EndpointOptions};
 use bramble_protocol::heartbeat::Heartbeat;
 use quinn::{
-    ConnectionId, ConnectionIdGenerator, EndpointConfig, IdleTimeout, TimeSource, TransportConfig,
-    VarInt,
+    ConnectionId, ConnectionIdGenerator, EndpointConfig, IdleTimeout, MtuDiscoveryConfig,
+    TimeSource, TransportConfig, VarInt,
 };
 use ring::hmac;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
@@ -50,6 +50,29 @@ const SOCKET_BUFFER_BYTES: usize = 8 * 1024 * 1024;
 const CONNECTION_ID_BYTES: usize = 8;
 /// Maximum number of incoming handshakes whose first packet has not been read yet.
 const INCOMING_MAX: usize = 1024;
+/// The largest packet on loopback. Segmentation offload sends ten at once, which must fit into 64 KiB.
+const LOOPBACK_PACKET_BYTES: u16 = 6400;
+
+/// The way to a peer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Path {
+    Network,
+    /// Most of QUIC's cost is per packet, so a master and its own agent use larger ones.
+    Loopback,
+}
+
+impl Path {
+    pub fn to(addr: SocketAddr) -> Self {
+        if addr.ip().to_canonical().is_loopback() { Self::Loopback } else { Self::Network }
+    }
+
+    /// The size is probed, because a loopback port can be forwarded to another host.
+    fn mtu_discovery(self) -> Option<MtuDiscoveryConfig> {
+        let mut discovery = MtuDiscoveryConfig::default();
+        discovery.upper_bound(LOOPBACK_PACKET_BYTES).minimum_change(LOOPBACK_PACKET_BYTES / 8);
+        (self == Self::Loopback).then_some(discovery)
+    }
+}
 
 /// Binds a UDP socket. A socket on the IPv6 wildcard address also serves IPv4.
 pub(super) fn socket(addr: SocketAddr) -> io::Result<UdpSocket> {
@@ -73,9 +96,12 @@ pub(super) fn socket(addr: SocketAddr) -> io::Result<UdpSocket> {
 /// for its earlier links (RFC 9000, 10.3), so peers close them immediately instead of waiting for
 /// their timeout.
 pub(super) fn endpoint_config(seed: Option<&[u8; 32]>) -> EndpointConfig {
-    let Some(seed) = seed else { return EndpointConfig::default() };
-    let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, seed)));
-    config.cid_generator(|| Box::new(RandomIdGenerator));
+    let mut config = EndpointConfig::default();
+    if let Some(seed) = seed {
+        config.reset_key(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, seed)));
+        config.cid_generator(|| Box::new(RandomIdGenerator));
+    }
+    let _within_quics_range = config.max_udp_payload_size(LOOPBACK_PACKET_BYTES);
     config
 }
 
@@ -97,7 +123,7 @@ impl ConnectionIdGenerator for RandomIdGenerator {
     }
 }
 
-fn transport_config(options: EndpointOptions, heartbeat: Heartbeat) -> TransportConfig {
+fn transport_config(options: EndpointOptions, heartbeat: Heartbeat, path: Path) -> TransportConfig {
     let mut transport = TransportConfig::default();
     transport
         .max_idle_timeout(IdleTimeout::try_from(IDLE_TIMEOUT + heartbeat.extra_silence()).ok())
@@ -108,7 +134,7 @@ fn transport_config(options: EndpointOptions, heartbeat: Heartbeat) -> Transport
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .datagram_receive_buffer_size(Some(DATAGRAM_BYTES))
         .datagram_send_buffer_size(DATAGRAM_BYTES)
-        .mtu_discovery_config(None)
+        .mtu_discovery_config(path.mtu_discovery())
         .enable_segmentation_offload(options.segmentation_offload);
     transport
 }
@@ -117,8 +143,9 @@ fn transport_config(options: EndpointOptions, heartbeat: Heartbeat) -> Transport
 pub(super) fn client_transport(
     options: EndpointOptions,
     heartbeat: Heartbeat,
+    path: Path,
 ) -> Arc<TransportConfig> {
-    let mut transport = transport_config(options, heartbeat);
+    let mut transport = transport_config(options, heartbeat, path);
     transport.keep_alive_interval(Some(heartbeat.interval()));
     Arc::new(transport)
 }
@@ -128,7 +155,7 @@ pub(super) fn client_config(
     options: EndpointOptions,
 ) -> quinn::ClientConfig {
     let mut config = quinn::ClientConfig::new(crypto);
-    config.transport_config(client_transport(options, Heartbeat::MIN));
+    config.transport_config(client_transport(options, Heartbeat::MIN, Path::Network));
     config
 }
 
@@ -139,10 +166,18 @@ pub(super) fn server_config(
     let mut config = quinn::ServerConfig::with_crypto(crypto);
     config
         // QUIC uses the shorter of the two idle timeouts, so the connecting side decides.
-        .transport_config(Arc::new(transport_config(options, Heartbeat::MAX)))
+        .transport_config(Arc::new(transport_config(options, Heartbeat::MAX, Path::Network)))
         .max_incoming(INCOMING_MAX)
         .time_source(Arc::new(MonotonicTimeSource(Instant::now())));
     config
+}
+
+pub(super) fn loopback_server_config(
+    mut config: quinn::ServerConfig,
+    options: EndpointOptions,
+) -> Arc<quinn::ServerConfig> {
+    config.transport_config(Arc::new(transport_config(options, Heartbeat::MAX, Path::Loopback)));
+    Arc::new(config)
 }
 
 /// Raises the limits of a link once its peer is authenticated.

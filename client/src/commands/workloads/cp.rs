@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use bramble_io::copy::{SOURCE_NAME, link_target, pack, unpack};
 use bramble_protocol::operations as op;
 use clap::Args;
-use std::io::{BufReader, BufWriter, Seek, Write};
+use std::io::{Seek, Write};
 use std::path::Path;
 
 #[derive(Args, Debug)]
@@ -84,8 +84,7 @@ async fn download(client: &Client, task: &str, path: String, destination: &str) 
             );
         }
         archive.rewind()?;
-        unpack(BufReader::new(archive), Path::new(destination), name.as_deref())
-            .context("failed to copy")?;
+        unpack(archive, Path::new(destination), name.as_deref()).context("failed to copy")?;
     }
     Ok(code)
 }
@@ -103,7 +102,7 @@ async fn upload(client: &Client, source: &str, task: &str, path: String) -> Resu
     }
     request.name = name_of(source);
     let mut archive = temporary_file()?;
-    pack(Path::new(source), SOURCE_NAME, BufWriter::new(&archive)).context("failed to copy")?;
+    pack(Path::new(source), SOURCE_NAME, &archive).context("failed to copy")?;
     archive.rewind()?;
     exec::exchange(
         exec::open(client, request).await?,

@@ -357,3 +357,19 @@ async fn links_of_a_killed_process_are_reset_when_it_restarts() {
     assert_eq!(link.connection.closed().await, ConnectionError::Reset);
     assert!(agent.connect(addr(&restarted), Alpn::Agent, None).await.is_ok());
 }
+
+#[tokio::test]
+async fn an_agent_on_loopback_and_its_master_use_large_packets() {
+    let ca = ca();
+    let [(master, _), (agent, _)] =
+        [NodeRole::Master, NodeRole::Agent].map(|role| endpoint(&ca, role));
+    let (dialled, accepted) =
+        tokio::join!(agent.connect(addr(&master), Alpn::Agent, None), master.accept());
+    let links = [dialled.expect("connects"), accepted.expect("accepts")];
+    let probed = async {
+        while links.iter().any(|link| link.connection.stats().path.current_mtu <= 1500) {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(60), probed).await.expect("larger packets");
+}

@@ -33,6 +33,8 @@ impl Endpoint {
         let (api, peer, kv) = (client(Alpn::Api)?, client(Alpn::Peer)?, client(Alpn::Kv)?);
         let configs = Arc::new(ClientConfigs { identity, agent, raft, api, peer, kv });
         *self.identity.write() = Some(configs);
+        self.loopback_server
+            .send_replace(Some(transport::loopback_server_config(server.clone(), self.options)));
         self.quic.set_server_config(Some(server));
         Ok(())
     }

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 /// Default terminal size.
 const ROWS: u16 = 24;
 const COLUMNS: u16 = 80;
-/// Size of the input buffer in bytes.
+/// Size of the buffer for each direction.
 const BUFFER_BYTES: usize = 64 * 1024;
 
 pub(crate) async fn exec(
