@@ -344,6 +344,10 @@ fn missing(app: &App, id: &str) -> Option<String> {
 
 /// Returns whether the instances of a one-shot app that are not running have completed.
 async fn is_completed(client: &Client, app: &App) -> Result<bool> {
+    // The request would take CPU time from the tasks that are starting.
+    if app.tasks.iter().any(|task| task.state != "TASK_RUNNING" && task.started_at.is_empty()) {
+        return Ok(false);
+    }
     if !app.labels.contains_key(LABEL_RESTART) {
         return Ok(false);
     }
