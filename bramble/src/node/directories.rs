@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 
 /// This file marks the data directory of a node in trial mode.
 const TRIAL_MARKER: &str = "trial";
+/// This file in the data directory has the path of the run directory with which the node last started.
+const RUN_DIR_FILE: &str = "run-dir";
 
 /// Exclusive lock on the data directory.
 pub struct DataDirLock {
@@ -60,10 +62,21 @@ fn claim_both(config: &NodeConfig) -> Result<DataDirLock> {
         restrict_permissions(&config.run_dir)?;
     }
     let lock = claim_data(&config.data_dir)?;
+    let run_dir = config.run_dir.canonicalize()?;
+    if last_run_dir(&config.data_dir).as_ref() != Some(&run_dir) {
+        let _starts_on_a_full_disk_too = bramble_storage::write_private(
+            &config.data_dir.join(RUN_DIR_FILE),
+            run_dir.as_os_str().as_encoded_bytes(),
+        );
+    }
     if config.isolation == Isolation::None {
         bramble_storage::write_private(&config.data_dir.join(TRIAL_MARKER), b"")?;
     }
     Ok(lock)
+}
+
+pub fn last_run_dir(data_dir: &Path) -> Option<PathBuf> {
+    std::fs::read_to_string(data_dir.join(RUN_DIR_FILE)).ok().map(PathBuf::from)
 }
 
 /// Keeps a real node's apps from running without isolation, and a trial's apps from running as root.
@@ -113,7 +126,7 @@ fn restrict_permissions(dir: &Path) -> Result<()> {
         .with_context(|| format!("failed to set permissions on {}", dir.display()))
 }
 
-fn is_empty(dir: &Path) -> Result<bool> {
+pub fn is_empty(dir: &Path) -> Result<bool> {
     let mut entries =
         std::fs::read_dir(dir).with_context(|| format!("failed to list {}", dir.display()))?;
     Ok(entries.next().is_none())

@@ -2,7 +2,7 @@
 //! running.
 
 use super::agent::stop_tasks;
-use super::directories::{DataDirLock, try_claim, write_down_marker};
+use super::directories::{DataDirLock, is_empty, last_run_dir, try_claim, write_down_marker};
 use crate::config::NodeConfig;
 use anyhow::{Context, Result, bail};
 use bramble_client::api::{Client, Target};
@@ -62,6 +62,22 @@ async fn check_same_node(config: &NodeConfig) -> Result<()> {
     Ok(())
 }
 
+/// Fails if the node's tasks are in another run directory. They would keep running, but be recorded as stopped.
+fn check_run_dir(config: &NodeConfig) -> Result<()> {
+    let given = config.run_dir.canonicalize().ok();
+    if let Some(own) =
+        last_run_dir(&config.data_dir).filter(|own| own.is_dir() && Some(own) != given.as_ref())
+        && (try_claim(&config.data_dir)?.is_err() || !is_empty(&own.join("tasks")).unwrap_or(true))
+    {
+        bail!(
+            "the node in {} has another run directory. Nothing was stopped. Pass --run-dir {}",
+            config.data_dir.display(),
+            own.display()
+        );
+    }
+    Ok(())
+}
+
 /// Stops the node and then its containers, before the host takes down the network and remote file
 /// systems. Unlike `down`, this leaves the tasks assigned, so they start again at boot.
 pub async fn stop_for_shutdown(config: NodeConfig) -> Result<u8> {
@@ -79,6 +95,7 @@ pub async fn stop_for_shutdown(config: NodeConfig) -> Result<u8> {
 /// # Errors
 /// The node does not exit, or a task cannot be stopped.
 pub(super) async fn stop(config: &NodeConfig) -> Result<(DataDirLock, usize)> {
+    check_run_dir(config)?;
     let lock = stop_node(config, true).await?;
     // Stop any tasks that remain because the node was killed or failed to stop them.
     let stopped = stop_tasks(config).await?;

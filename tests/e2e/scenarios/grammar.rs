@@ -272,10 +272,12 @@ fn the_previous_cli_works_and_prints_the_same() {
 #[e2e]
 fn down_stops_nothing_if_its_arguments_name_two_nodes() {
     let mut node = Node::start();
-    let other = Node::start();
+    let mut other = Node::start();
     let data = node.data_dir();
     let down = ["down", "--data-dir", data.to_str().unwrap()];
     assert!(other.fails(&down).contains("Nothing was stopped"));
+    assert!(other.down().status.success());
+    assert!(other.fails(&down).contains("Pass --run-dir"));
     assert!(
         node.fails(&[&down[..], &["--url", "http://127.0.0.1:1"]].concat())
             .contains("without --url")
