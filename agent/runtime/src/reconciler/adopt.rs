@@ -17,7 +17,7 @@ pub(super) enum Recovery<C> {
     AlreadyReported,
     /// The task has never run: start it from the beginning.
     StartFresh,
-    /// The container belongs to no assignment: stop it without a report.
+    /// The container belongs to no assignment, or to a task that has ended: stop it without a report.
     Discard(C),
     /// Only files are left, of a task that is not assigned.
     Clean,

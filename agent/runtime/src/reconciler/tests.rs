@@ -149,6 +149,30 @@ async fn statuses_survive_restarts_until_acknowledged() {
 }
 
 #[tokio::test]
+async fn a_container_that_outlives_its_task_does_not_erase_the_terminal_status() {
+    let directory = tempfile::tempdir().unwrap();
+    let host: Arc<FakeHost> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &host, "boot").await;
+    agent.assign(vec![assignment("a", true)]).await;
+    agent.until_state("a", TaskState::Running).await;
+    agent.leave().await;
+    let agent = Agent::start(directory.path(), &host, "boot").await;
+    let killed = agent.until_state("a", TaskState::Killed).await;
+    agent.leave().await;
+    host.with(|state| {
+        state.log.clear();
+        state.found = vec![(TaskId::new("a"), "running")];
+    });
+
+    let agent = Agent::start(directory.path(), &host, "boot").await;
+    agent.until_logged("clean a").await;
+    agent.settle().await;
+    assert_eq!(agent.waiting().last(), Some(&killed));
+    assert_eq!(host.log(), ["stop(0) a", "release a", "clean a"]);
+    agent.leave().await;
+}
+
+#[tokio::test]
 async fn a_restart_adopts_reports_and_discards() {
     let directory = tempfile::tempdir().unwrap();
     let host: Arc<FakeHost> = Arc::default();

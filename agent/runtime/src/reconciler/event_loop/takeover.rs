@@ -102,12 +102,18 @@ impl<P: Driver> Reconciler<P> {
         }
     }
 
-    /// Stops a container that belongs to no assignment.
+    /// Stops a container that belongs to no assignment, or to a task that has ended.
     fn discard(&mut self, id: &TaskId, container: P::Container) {
         tracing::warn!(task_id = %id, "stopping unassigned container");
         let (driver, id) = (Arc::clone(&self.driver), id.clone());
         let artifact_ids = self.task_table.artifact_ids(&id);
-        self.forget(&id);
+        if self.task_table.assignments.contains_key(&id) {
+            // The leader may not have the terminal status yet, and the task must not start again.
+            self.task_states.set(&id, ObservedState::Exited);
+            self.terminating.insert(id.clone());
+        } else {
+            self.forget(&id);
+        }
         self.discarding.insert(id.clone());
         let events = self.sender.clone();
         self.runners.spawn(async move {
