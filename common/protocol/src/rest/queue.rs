@@ -62,6 +62,12 @@ pub struct DelayJson {
     pub overdue: bool,
 }
 
+impl DelayJson {
+    fn of(left_ms: u64) -> Self {
+        Self { time_left_seconds: left_ms.div_ceil(1000), overdue: left_ms == 0 }
+    }
+}
+
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OffersSummaryJson {
@@ -93,10 +99,7 @@ fn item(w: QueuedApp<'_>) -> QueueItemJson {
         pod: pod(w.app),
         count: w.count,
         since: timestamp::format(w.since),
-        delay: DelayJson {
-            time_left_seconds: w.delay_left_ms.div_ceil(1000),
-            overdue: w.delay_left_ms == 0,
-        },
+        delay: DelayJson::of(w.delay_left_ms),
         processed_offers_summary: OffersSummaryJson {
             processed_offers_count: w.processed_offers,
             unused_offers_count: w.unused_offers,
@@ -127,6 +130,13 @@ pub fn funnel(offers: u64, declined: &[(&str, u64)]) -> Vec<RejectJson> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_time_left_is_rounded_up() {
+        let delays = [0, 1, 1000, 3_599_001].map(DelayJson::of);
+        let shown = delays.map(|delay| (delay.time_left_seconds, delay.overdue));
+        assert_eq!(shown, [(0, true), (1, false), (1, false), (3600, false)]);
+    }
 
     #[test]
     fn the_funnel_narrows() {
