@@ -26,6 +26,8 @@ use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 
 /// Maximum bytes read from a failed command's error message.
 const MESSAGE_BYTES_MAX: u64 = 4096;
+/// The capacity of a command's input pipe. The default holds one frame, so each would wake both ends.
+const STDIN_BYTES: i32 = 1 << 20;
 
 /// The directory in a task's directory that has one directory for each exec session.
 const SESSIONS_DIR: &str = "exec";
@@ -148,6 +150,7 @@ impl ExecLauncher<'_> {
         let mut child = self.spawn(command)?;
         let streams = match (child.stdin.take(), child.stdout.take(), child.stderr.take()) {
             (Some(stdin), Some(stdout), Some(stderr)) => {
+                let _only_faster = fcntl(stdin.as_raw_fd(), FcntlArg::F_SETPIPE_SZ(STDIN_BYTES));
                 Some(ExecStreams::Pipes { stdin, stdout, stderr })
             }
             _ => None,

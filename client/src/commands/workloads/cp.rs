@@ -8,8 +8,9 @@ use anyhow::{Context, Result, bail};
 use bramble_io::copy::{SOURCE_NAME, link_target, pack, unpack};
 use bramble_protocol::operations as op;
 use clap::Args;
+use std::fs::File;
 use std::io::{Seek, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 #[derive(Args, Debug)]
 pub struct CpArgs {
@@ -101,14 +102,17 @@ async fn upload(client: &Client, source: &str, task: &str, path: String) -> Resu
         .await;
     }
     request.name = name_of(source);
+    let source = PathBuf::from(source);
+    let packing = tokio::task::spawn_blocking(move || archive_of(&source));
+    let connection = exec::open(client, request).await?;
+    exec::exchange(connection, tokio::fs::File::from_std(packing.await??), false, write).await
+}
+
+/// The source is read completely before anything is written, because a task may have it mounted at the
+/// destination, and an unreadable file must not leave half of a copy.
+fn archive_of(source: &Path) -> Result<File> {
     let mut archive = temporary_file()?;
-    pack(Path::new(source), SOURCE_NAME, &archive).context("failed to copy")?;
+    pack(source, SOURCE_NAME, &archive).context("failed to copy")?;
     archive.rewind()?;
-    exec::exchange(
-        exec::open(client, request).await?,
-        tokio::fs::File::from_std(archive),
-        false,
-        write,
-    )
-    .await
+    Ok(archive)
 }

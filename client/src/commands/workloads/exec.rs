@@ -20,6 +20,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 /// Maximum number of input bytes per frame.
 const INPUT_BYTES: usize = 64 * 1024;
+/// Each read of a file costs a round trip to another thread.
+const READ_AHEAD_BYTES: usize = 512 * 1024;
 /// Exit code when the reader closes standard output. Matches termination by SIGPIPE.
 const EXIT_BROKEN_PIPE: u8 = 128 + 13;
 
@@ -142,6 +144,7 @@ pub(super) async fn exchange(
     let (mut reader, writer) = tokio::io::split(connection);
     let resized = Resizes::listen().context("failed to watch the terminal's size")?;
     let accepts_bulk = Arc::new(AtomicBool::new(false));
+    let input = tokio::io::BufReader::with_capacity(READ_AHEAD_BYTES, input);
     // Sending fails only with the connection, and `receive` reports that.
     let input = tokio::spawn(send_input(input, writer, resized, tty, accepts_bulk.clone()));
     let result = receive(&mut reader, output, &accepts_bulk).await;
