@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct AppList {
+    #[serde(alias = "*")]
     pub apps: Vec<App>,
 }
 

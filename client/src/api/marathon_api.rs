@@ -31,6 +31,11 @@ impl Client {
         self.marathon(op::ListApps::new().embed(&["apps.counts".into()]), None).await
     }
 
+    /// Returns the apps below a group, with the same details as [`Client::app`].
+    pub async fn apps_below(&self, group: &str) -> ApiResult<AppList> {
+        self.marathon(op::ListGroupMembers::new(group), None).await
+    }
+
     pub async fn app(&self, id: &str) -> ApiResult<AppEnvelope> {
         self.marathon(op::GetApp::new(id), None).await
     }

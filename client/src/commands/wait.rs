@@ -13,7 +13,7 @@ use bramble_protocol::native::{DeploymentView, ObstacleView, RollbackView, Rollo
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use clap::Args;
-use futures_util::StreamExt;
+use futures_util::{StreamExt, TryStreamExt};
 use http::StatusCode;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use std::time::{Duration, Instant};
@@ -147,11 +147,7 @@ pub(crate) async fn wait_for_deployment(
         let mut settling = false;
         let mut reasons = Vec::new();
         let mut have_started = true;
-        let statuses = futures_util::stream::iter(apps)
-            .map(|app| fetch_app(client, app))
-            .buffered(CONCURRENT_REQUESTS_MAX);
-        let statuses: Vec<Option<App>> =
-            statuses.collect::<Vec<_>>().await.into_iter().collect::<Result<_>>()?;
+        let statuses = fetch_apps(client, apps).await?;
         for (app, status) in apps.iter().zip(&statuses) {
             let Some(status) = status else { continue };
             let only_starts = needs_only_start(status, &statuses, until);
@@ -310,6 +306,29 @@ fn is_superseded(app: &App, version: &str) -> bool {
     desired.is_some() && timestamp::parse(at) > desired
 }
 
+/// Like [`fetch_app`]. Several apps of one group take one request.
+async fn fetch_apps(client: &Client, ids: &[&str]) -> Result<Vec<Option<App>>> {
+    let mut members = Vec::new();
+    if let Some(group) = common_group(ids)
+        && let Ok(response) = client.apps_below(group).await
+    {
+        members = response.parse()?.apps;
+    }
+    let fetch = async |id: &str| match members.iter().find(|app| app.id == id) {
+        Some(app) => Ok(Some(app.clone())),
+        None => fetch_app(client, id).await,
+    };
+    let requests = futures_util::stream::iter(ids).map(|id| fetch(id));
+    requests.buffered(CONCURRENT_REQUESTS_MAX).try_collect().await
+}
+
+/// Returns the parent of several absolute IDs, unless it is the root group.
+fn common_group<'a>(ids: &[&'a str]) -> Option<&'a str> {
+    let parent = |id: &'a str| Some(id.strip_prefix('/')?.rsplit_once('/')?.0);
+    let group = parent(ids.get(1)?)?;
+    ids.iter().all(|id| parent(id) == Some(group)).then_some(group)
+}
+
 /// Fetches the current state of an app, or `None` if the app no longer exists.
 async fn fetch_app(client: &Client, app: &str) -> Result<Option<App>> {
     match client.app(app).await {
@@ -436,6 +455,14 @@ mod tests {
             (app(json!([{}]), 1, new), false),
         ] {
             assert_eq!(has_new_unchecked_tasks(&fixture(app.clone()), NEW), settling, "{app}");
+        }
+    }
+
+    #[test]
+    fn only_siblings_are_fetched_together() {
+        assert_eq!(common_group(&["/a/b/c", "/a/b/d"]), Some("a/b"));
+        for ids in [&["/a/b"][..], &["/a", "/b"], &["/a/b", "/c/d"], &["a/b", "a/c"]] {
+            assert_eq!(common_group(ids), None, "{ids:?}");
         }
     }
 
