@@ -63,6 +63,11 @@ fn a_deployment_sends_changed_files_and_keeps_those_of_the_app() {
     deploy(&node, &directory, &["--wait", "--overwrite-files"]);
     assert_eq!(read(), "a3 own mine");
 
+    std::fs::remove_file(directory.join("config/a")).unwrap();
+    assert!(error_of(compose(&node, &directory, &["up", "-d"])).contains("none of the files"));
+    assert_eq!(read(), "a3 own mine");
+    project(&node, &[("config/a", "a3 ")]);
+
     let error = error_of(compose(&node, &directory, &["up", "-d", "--local-paths", "bind"]));
     assert!(error.contains("volume export shop_local-"), "{error}");
     succeed(compose(&node, &directory, &["down", "--volumes"]));

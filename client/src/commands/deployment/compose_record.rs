@@ -169,7 +169,8 @@ fn save(name: &str, mut source: ProjectSource, directory: &Path, force: bool) ->
     );
     if !unstored.is_empty() {
         note!(
-            "warning: the source does not include {}. Add them before you deploy from this directory",
+            "warning: the source does not include {}. Before you deploy from this directory, get them with \
+             `bramble compose -p {name} cp SERVICE:PATH .`",
             unstored.join(", ")
         );
     }

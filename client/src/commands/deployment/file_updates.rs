@@ -11,6 +11,7 @@ use anyhow::{Result, bail};
 use bramble_core::model::{
     FILE_VOLUME_ENTRY, FILE_VOLUME_SUFFIX, FILES_IMAGE_ENTRY, VOLUME_LABEL_LOCAL_PATH,
 };
+use bramble_io::file_list::DIRECTORY;
 use bramble_protocol::native::{EXPECTED_FILES_NAME, FileList, SENT_FILES_NAME, VolumeView};
 use bramble_protocol::operations as op;
 use serde_json::json;
@@ -30,6 +31,7 @@ pub struct FileUpdate {
     source: String,
     content: Content,
     changed: usize,
+    deleted: usize,
 }
 
 /// Returns the files with which a new volume starts. An empty directory stays empty, as databases require.
@@ -67,16 +69,24 @@ fn compare<'a>(
     (changes, conflicts)
 }
 
+/// Returns whether a local path stands in for the one that was sent, such as an empty directory or mount point.
+fn is_placeholder(sent: &FileList, local: &FileList, has_moved: bool) -> bool {
+    let files = local.iter().filter(|(_, file)| file.content != DIRECTORY);
+    files.map(|(path, _)| path).all(|path| has_moved && !sent.contains_key(path))
+}
+
 impl FileUpdate {
-    /// Compares the local path `source`, which is at `path`, with its volume.
+    /// Compares the local path `source`, which is at `path`, with its volume. With `has_moved`, the last
+    /// deployment came from another directory.
     ///
     /// # Errors
-    /// A file has changed on both sides, and `overwrite` is not set.
+    /// A file has changed on both sides or all sent files would be deleted, and `overwrite` is not set.
     pub async fn check(
         client: &Client,
         volume: &VolumeView,
         (source, path): (&str, &Path),
         overwrite: bool,
+        has_moved: bool,
     ) -> Result<Option<Self>> {
         let (name, mut content) = (volume.display_name(), Content::of_volume(path)?);
         let local = content.list()?;
@@ -143,6 +153,16 @@ impl FileUpdate {
                 shown(&conflicts)
             );
         }
+        let deleted = Vec::from_iter(changes.iter().filter_map(|(path, found)| {
+            (found.as_ref()? != DIRECTORY && !local.contains_key(path)).then_some(path)
+        }));
+        if !deleted.is_empty() && !overwrite && is_placeholder(&sent, &local, has_moved) {
+            bail!(
+                "{source} has none of the files that were sent for it, so they would be deleted from the volume \
+                 {name}: {}. Nothing was changed. Get them with `bramble cp`, or add --overwrite-files to delete them",
+                shown(&deleted)
+            );
+        }
         content.retain(|path| changes.contains_key(path));
         add_list(&mut content, &local);
         content.add_document(EXPECTED_FILES_NAME.into(), &json!(changes));
@@ -151,12 +171,16 @@ impl FileUpdate {
             source: source.into(),
             content,
             changed: changes.len(),
+            deleted: deleted.len(),
         }))
     }
 
     pub async fn apply(&self, client: &Client, dry_run: bool) -> Result<()> {
-        let Self { volume, source, content, changed } = self;
-        let what = format!("{changed} changed file(s) of {source} ({})", size(content.bytes));
+        let Self { volume, source, content, changed, deleted } = self;
+        let mut what = format!("{changed} changed file(s) of {source} ({})", size(content.bytes));
+        if *deleted > 0 {
+            what += &format!(", including {deleted} deletion(s)");
+        }
         match (changed, dry_run) {
             (0, _) => {}
             (_, true) => {
@@ -184,6 +208,26 @@ impl FileUpdate {
 mod tests {
     use super::*;
     use bramble_protocol::native::ListedFile;
+
+    #[test]
+    fn a_path_without_the_sent_files_is_a_placeholder() {
+        let list = |paths: &[&str]| {
+            FileList::from_iter(paths.iter().map(|path| {
+                let content = if *path == "dir" { DIRECTORY } else { "1" };
+                (path.to_string(), ListedFile { content: content.into(), mode: 0 })
+            }))
+        };
+        let sent = list(&["a", "b", "dir"]);
+        for (local, has_moved, expected) in [
+            (&[][..], false, true),
+            (&["dir"], false, true),
+            (&["renamed"], false, false),
+            (&[".gitkeep"], true, true),
+            (&["a"], true, false),
+        ] {
+            assert_eq!(is_placeholder(&sent, &list(local), has_moved), expected, "{local:?}");
+        }
+    }
 
     #[test]
     fn only_a_file_that_changed_on_both_sides_conflicts() {

@@ -98,6 +98,7 @@ impl Provisioner<'_> {
                             &found,
                             (source, &path),
                             self.overwrites_files,
+                            self.identity.is_some_and(|identity| identity.has_moved(self.cluster)),
                         ))
                         .await?,
                     );

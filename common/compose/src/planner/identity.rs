@@ -104,6 +104,11 @@ impl Identity {
         format!("/{}/{}", self.group, ids::part(service))
     }
 
+    /// Returns whether the project's files were last deployed from another directory.
+    pub fn has_moved(&self, cluster: &Cluster) -> bool {
+        cluster.record(&self.group).is_some_and(|spec| spec.directory != self.directory)
+    }
+
     /// Returns the project's mode, which changes only if one is `requested`.
     ///
     /// # Errors
