@@ -149,7 +149,8 @@ fn a_project_that_is_down_keeps_its_local_files() {
     succeed(here(&node, "up -d --local-paths copy"));
     std::fs::remove_file(directory.join("page")).unwrap();
     assert!(error_of(here(&node, "up -d")).contains("./page does not exist"));
-    succeed(here(&node, "down"));
+    succeed(here(&node, "down --volumes"));
+    succeed(elsewhere(&node, "down --volumes"));
     node.succeeds(&["image", "prune"]);
     node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
     succeed(elsewhere(&node, "up -d --wait"));

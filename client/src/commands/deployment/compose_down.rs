@@ -108,7 +108,7 @@ pub(super) async fn down(
     } else {
         Vec::new()
     };
-    let Deployed { group, mut apps, others, record, .. } = project;
+    let Deployed { group, mut apps, others, record, has_originals, .. } = project;
     let mut is_whole = true;
     for (app, is_orphan) in others {
         if is_orphan && !remove_orphans {
@@ -164,11 +164,12 @@ pub(super) async fn down(
     if volumes {
         volumes::remove_unused(client, |volume| volume_ids.contains(&volume.id)).await?;
     }
-    // The stored source needs the files and secrets for the next `up`.
-    if is_whole && volumes && record.is_some() {
+    // The stored source needs the files and secrets for the next `up`, and they may be the only copies.
+    let removes_copies = volumes && has_originals;
+    if is_whole && removes_copies && record.is_some() {
         client.send(op::ChangeProject::new(&group), &ProjectPatch::RemoveSecrets {}).await?;
     }
-    if is_whole && (volumes || record.is_none()) {
+    if is_whole && (removes_copies || record.is_none()) {
         remove_unused_files(client, &group, "").await;
     }
     if is_whole && client.is_local() {

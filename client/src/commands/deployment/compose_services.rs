@@ -22,6 +22,8 @@ pub(super) struct Deployed {
     /// The named volumes of those services. `None` without a file.
     pub volume_names: Option<Vec<String>>,
     pub record: Option<ProjectView>,
+    /// Whether this host has the files from which the project was last deployed.
+    pub has_originals: bool,
 }
 
 /// A named project's own source takes precedence over a file that happens to be in the current directory.
@@ -60,8 +62,10 @@ pub(super) async fn deployed(
     let mut cluster = facts::cluster(client, Needs::NAMES).await?;
     let apps: Vec<App> =
         ApiResponse::lenient(<_>::default(), cluster.apps.clone().into()).parse()?;
-    let (Identity { group, name: spelling, .. }, file) =
-        Box::pin(identify(client, &cluster, source, services)).await?;
+    let (identity, file) = Box::pin(identify(client, &cluster, source, services)).await?;
+    let has_originals = !identity.has_moved(&cluster)
+        && file.as_ref().is_some_and(|file| file.has_local_paths(&identity.group));
+    let Identity { group, name: spelling, .. } = identity;
     let loaded = file.as_ref().map(|file| &file.project);
     let name = |app: &App| app.id.strip_prefix(&format!("/{group}/")).map(str::to_string);
     let in_file = loaded.map(|loaded| loaded.service_names().map(project_id).collect());
@@ -98,6 +102,7 @@ pub(super) async fn deployed(
         others,
         selected_ids,
         volume_names,
+        has_originals,
     })
 }
 

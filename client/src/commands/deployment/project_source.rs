@@ -102,6 +102,15 @@ impl Loaded {
         }
     }
 
+    /// Returns whether all local paths that the project refers to exist on this host.
+    pub fn has_local_paths(&self, group: &str) -> bool {
+        let Some(directory) = self.directory() else { return false };
+        let exists =
+            |path: &str| path.starts_with('/') || compose_files::locate(directory, path).exists();
+        bramble_compose::mounted_paths(&self.project, group)
+            .is_ok_and(|paths| paths.iter().all(|(path, _)| exists(path)))
+    }
+
     pub fn identify(&self, args: &SourceArgs, cluster: &Cluster) -> Result<Identity> {
         let path = match &self.origin {
             Origin::Directory(path) => path,
