@@ -30,7 +30,9 @@ fn a_project_works_without_its_files_until_it_is_forgotten() {
     let mode = || node.shell("shop/web", "printf $MODE");
     succeed(elsewhere(&node, "rollback --wait"));
     assert_eq!(mode(), "one");
-    assert!(succeed(elsewhere(&node, "history")).contains("rolled back"));
+    let mut history = compose(&node, node.root(), &["history"]);
+    history.env("COMPOSE_PROJECT_NAME", "shop");
+    assert!(succeed(history).contains("rolled back"));
     assert!(error_of(elsewhere(&node, "forget")).contains("down"));
     succeed(elsewhere(&node, "down"));
     succeed(elsewhere(&node, "up -d --wait"));

@@ -34,7 +34,7 @@ async fn identify(
     services: &[String],
 ) -> Result<(Identity, Option<Loaded>)> {
     if let Some(name) = stored_name(None, args) {
-        return Ok((Identity::named(name, cluster), None));
+        return Ok((Identity::named(&name, cluster), None));
     }
     let mut loaded =
         read_files(None, args).and_then(|files| Loaded::of_files(&files, args, services));

@@ -43,12 +43,15 @@ pub async fn run(
         );
         Ok(())
     };
-    if let Some(name) = project_source::stored_name(args.file.as_deref(), source) {
+    if let Some(name) = project_source::stored_name(args.file.as_deref(), source)
+        // A job that runs in the wrong directory must fail, whatever its environment has.
+        && source.project_name.is_some()
+    {
         accept(Noun::App)?;
         return deploy_project(
             client,
             global,
-            Loaded::stored(client, name, source, &[]).await?,
+            Loaded::stored(client, &name, source, &[]).await?,
             &args,
         )
         .await;

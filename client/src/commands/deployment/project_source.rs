@@ -33,8 +33,9 @@ pub(super) fn read_files(path: Option<&str>, args: &SourceArgs) -> Result<Vec<In
 }
 
 /// Returns the project's name if there is no file, so that the stored source applies.
-pub(super) fn stored_name<'a>(path: Option<&str>, args: &'a SourceArgs) -> Option<&'a str> {
-    args.project_name.as_deref().filter(|_| {
+pub(super) fn stored_name(path: Option<&str>, args: &SourceArgs) -> Option<String> {
+    let variable = std::env::var("COMPOSE_PROJECT_NAME").ok().filter(|name| !name.is_empty());
+    args.project_name.clone().or(variable).filter(|_| {
         path.is_none()
             && !args.files.names_files()
             && compose_files::select(None, &args.files).is_err()
@@ -59,7 +60,7 @@ pub(super) async fn fetch(
 impl Loaded {
     pub async fn open(client: &Client, args: &SourceArgs, services: &[String]) -> Result<Self> {
         match stored_name(None, args) {
-            Some(name) => Self::stored(client, name, args, services).await,
+            Some(name) => Self::stored(client, &name, args, services).await,
             None => Self::of_files(&read_files(None, args)?, args, services),
         }
     }
