@@ -1,8 +1,8 @@
 //! Lists what a full backup copies, how it does so, and what it leaves out.
 
 use crate::model::{
-    AgentId, App, AppId, BackupOptions, ExternalSource, HostDirectory, PlainVolumeCopy, State,
-    TaskId, TaskState, Volume, VolumeFormat, VolumeId, VolumeRecord, VolumeSource,
+    AgentId, App, AppId, BackupOptions, ExternalSource, HostDirectory, LocalPaths, PlainVolumeCopy,
+    State, TaskId, TaskState, Volume, VolumeFormat, VolumeId, VolumeRecord, VolumeSource,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -129,7 +129,25 @@ pub fn plan_backup(state: &State, options: &BackupOptions) -> Result<BackupPlan,
     for app in state.apps.values().map(|record| &*record.app).chain(jobs) {
         plan.omitted.extend(outside_data(state, app, options));
     }
+    plan.omitted.extend(unmounted_paths(state));
     Ok(plan)
+}
+
+/// Describes the bound paths of services that `down` has removed. Their nodes may no longer permit them.
+fn unmounted_paths(state: &State) -> BTreeSet<String> {
+    let specs = state.projects.values().map(|record| &record.spec);
+    let mut omitted = BTreeSet::new();
+    for spec in specs.filter(|spec| spec.local_paths == LocalPaths::Bind) {
+        let removed = spec.services.iter().filter(|(id, _)| !state.apps.contains_key(*id));
+        omitted.extend(removed.flat_map(|(_, service)| &service.pin).map(|node| {
+            format!(
+                "any bound paths on {node} of the services of {} that are down. To include them, use `stop` \
+                 instead of `down`",
+                spec.name
+            )
+        }));
+    }
+    omitted
 }
 
 /// Returns the directories that the options name, and the bound paths of projects that are not excluded.

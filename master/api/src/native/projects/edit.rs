@@ -51,10 +51,13 @@ fn stored(
             .value
             .clone()
     });
-    if let Some((binding, node)) =
-        source.as_mut().and_then(|source| source.local.binding.as_mut()).zip(bound)
-    {
-        binding.node = node;
+    if let Some(binding) = source.as_mut().and_then(|source| source.local.binding.as_mut()) {
+        let pins = record.spec.services.values().flat_map(|service| &service.pin);
+        let pin =
+            pins.max_by_key(|pin| (**pin == binding.node, record.spec.home.as_ref() == Some(pin)));
+        if let Some(node) = bound.as_ref().or(pin) {
+            binding.node.clone_from(node);
+        }
     }
     Ok(StoredSource { basis, source })
 }
