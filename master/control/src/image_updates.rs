@@ -42,6 +42,11 @@ pub enum UpdateError {
          updated. Deploy the app again, as with `bramble compose up -d`"
     )]
     NewVolume { app: AppId, path: String },
+    #[error(
+        "{app} could not start again, because {node} is drained. Nothing was updated. Run \
+         `bramble node undrain {node}` first"
+    )]
+    Drained { app: AppId, node: String },
 }
 
 impl UpdateError {
@@ -50,7 +55,7 @@ impl UpdateError {
         match self {
             Self::Leader(cause) | Self::Snapshot { cause, .. } => cause.is_retryable(),
             Self::AppChanged => true,
-            Self::Lookup(_) | Self::NewVolume { .. } => false,
+            Self::Lookup(_) | Self::NewVolume { .. } | Self::Drained { .. } => false,
         }
     }
 }
@@ -164,9 +169,17 @@ pub async fn pull(leader: &Leader, apps: &[Arc<App>]) -> Result<(), UpdateError>
     error.map_or(Ok(()), |error| Err(UpdateError::Lookup(error)))
 }
 
+/// Fails if an update would leave an app stopped, or would lose its data.
+pub async fn check_update(leader: &Leader, app: &App) -> Result<(), UpdateError> {
+    if let Some(node) = leader.store.read(|state| state.stranded_on(app)) {
+        return Err(UpdateError::Drained { app: app.id.clone(), node });
+    }
+    check_volumes(leader, app).await
+}
+
 /// Fails if an app's last pulled image would start without a volume that a deployment would add.
 /// An update cannot add it, because the previous version could then not be restored.
-pub async fn check_volumes(leader: &Leader, app: &App) -> Result<(), UpdateError> {
+async fn check_volumes(leader: &Leader, app: &App) -> Result<(), UpdateError> {
     let Some(image) = app.tagged_images().next().filter(|_| app.policy().has_docker_lifecycle())
     else {
         return Ok(());

@@ -73,6 +73,9 @@ fn a_service_keeps_running_if_its_new_version_cannot_start() {
         assert!(error.contains(problem), "{error}");
         assert_eq!(node.get("/v2/apps/shop/web")["app"]["version"], before);
     }
+    node.succeeds(&["node", "drain", "n1"]);
+    assert!(error_of(here(&node, "restart")).contains("n1 is drained"));
+    assert_eq!(node.get("/v2/apps/shop/web")["app"]["version"], before);
 }
 
 #[e2e(seconds = 15)]

@@ -117,7 +117,7 @@ pub async fn run(
         !apps.is_empty() || action != Action::Start,
         "project {group} has nothing to start. Run `bramble compose up -d`"
     );
-    groups::check_ports(client, action, &apps).await?;
+    groups::check(client, action, &apps).await?;
     warn_of_unreachable(client, &apps).await?;
     groups::apply(client, action, apps, true, &WaitArgs::until(Until::Started)).await.map(|()| 0)
 }

@@ -164,7 +164,7 @@ pub async fn control(
     };
     let affected =
         if apps.is_empty() { Vec::from_iter(names::app(client, name).await) } else { apps.clone() };
-    groups::check_ports(client, action, &affected).await?;
+    groups::check(client, action, &affected).await?;
     let code = Box::pin(request_action(client, global, action, name, apps, args)).await?;
     groups::wait_like_docker(client, action, &affected, &args.wait).await;
     Ok(code)

@@ -142,8 +142,34 @@ pub async fn wait_like_docker(client: &Client, action: Action, apps: &[App], wai
     }
 }
 
+/// Fails if an action would leave a container unable to start.
+pub async fn check(client: &Client, action: Action, apps: &[App]) -> Result<()> {
+    if action == Action::Restart && apps.iter().any(App::has_docker_lifecycle) {
+        check_drains(client, apps).await?;
+    }
+    check_ports(client, action, apps).await
+}
+
+/// Fails if an app has a task that cannot leave its drained node.
+async fn check_drains(client: &Client, apps: &[App]) -> Result<()> {
+    let agents = client.call(op::ListAgents::new()).await?.parse()?;
+    for agent in agents.iter().filter(|agent| agent.reachable && agent.drain.is_some()) {
+        let tasks = client.call(op::GetDrain::new(&agent.id)).await?.parse()?.tasks;
+        let mut staying = tasks.iter().filter(|task| !task.goes);
+        if let Some(task) = staying.find(|task| apps.iter().any(|app| app.id == task.app)) {
+            anyhow::bail!(
+                "{0} could not start again, because {1} is drained. Nothing was stopped. Run \
+                 `bramble node undrain {1}` first",
+                task.app,
+                agent.name
+            );
+        }
+    }
+    Ok(())
+}
+
 /// Fails if an action would start a container whose port another one has taken.
-pub async fn check_ports(client: &Client, action: Action, apps: &[App]) -> Result<()> {
+async fn check_ports(client: &Client, action: Action, apps: &[App]) -> Result<()> {
     let stopped =
         Vec::from_iter(apps.iter().filter(|app| app.instances == 0 && app.has_docker_lifecycle()));
     if action != Action::Stop && !stopped.is_empty() {

@@ -103,6 +103,9 @@ pub fn plan_backup(state: &State, options: &BackupOptions) -> Result<BackupPlan,
             undecided.push(format!("{node}:{path}"));
         }
         paused.retain(|_| options.plain_volumes == Some(PlainVolumeCopy::Pause));
+        if state.tasks_on(&agent.id).any(|(instance, _)| paused.contains(&instance.app_id)) {
+            check_resumable(state, &agent.id, path)?;
+        }
         let mut set =
             DirectorySet { agent_id: agent.id.clone(), directories: [directory].into(), paused };
         // An app stops only once, so that its paths are saved as of the same moment.
@@ -218,6 +221,9 @@ fn volume_sets(
         let mut set = VolumeSet { agent_id: owner.clone(), volumes: Vec::new() };
         for (id, volume) in members {
             check_available(state, volume, owner)?;
+            if pauses && state.tasks_mounting(id).next().is_some() {
+                check_resumable(state, owner, &volume.name)?;
+            }
             let method = match volume.format {
                 _ if pauses => CopyMethod::Paused,
                 VolumeFormat::Btrfs => CopyMethod::Snapshot,
@@ -248,6 +254,18 @@ fn check_available(state: &State, volume: &VolumeRecord, owner: &AgentId) -> Res
         format!("{} is unreachable. Start that node", state.agent_name(owner))
     };
     Err(format!("cannot back up the volume {name}: {problem}, or add --exclude {name}"))
+}
+
+/// Fails if the tasks that stop for the copy of `item` could not start again.
+fn check_resumable(state: &State, node: &AgentId, item: &str) -> Result<(), String> {
+    if !state.is_draining(node) {
+        return Ok(());
+    }
+    let node = state.agent_name(node);
+    Err(format!(
+        "cannot pause the apps of {item}: they could not start again, because {node} is drained. Run \
+         `bramble node undrain {node}`, stop them first, or add --exclude {item}"
+    ))
 }
 
 fn add_hooks(state: &State, app: &App, plan: &mut BackupPlan) {

@@ -47,11 +47,24 @@ pub fn forecast_pending(state: &State, offers: Vec<Offer>, app: &App) -> Forecas
     let waiting = u32::try_from(waiting).unwrap_or(u32::MAX);
     let desired = waiting.max(app.instances.saturating_sub(count(&retained)));
     let mut ineligible = state.ineligible_agents(&app.id);
+    // Other conflicts with volumes tend to end by themselves.
+    if has_stranded_volume(state, app) {
+        let reservation = unused_reservations(state, app, &retained).next();
+        ineligible.extend(state.volume_conflicts(app, reservation));
+    }
     // A followed app that is being deployed is about to run somewhere.
     if app.followed_app().is_none_or(|id| state.deployments_touching(&id).next().is_none()) {
         ineligible.extend(state.affinities().conflicts(app));
     }
     simulate(state, offers, app, (retained, stopping), desired, ineligible)
+}
+
+/// Returns whether an app mounts a named volume that stays on a drained node.
+fn has_stranded_volume(state: &State, app: &App) -> bool {
+    app.named_mounts().filter_map(|mount| state.volume_named(mount.name)).any(|(id, volume)| {
+        volume.node.as_ref().is_some_and(|node| state.is_draining(node))
+            && !crate::volumes::leaves_with_drain(state, id)
+    })
 }
 
 /// Predicts where services would run once all their tasks, and those of the `removed` ones, have stopped. It

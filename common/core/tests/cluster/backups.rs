@@ -139,6 +139,20 @@ fn the_volume_of_an_app_without_instances_does_not_count_as_unused() {
 }
 
 #[test]
+fn a_backup_does_not_pause_tasks_that_cannot_start_again() {
+    let mut cluster = old_cluster();
+    let app = cluster.stored("/db").app.clone();
+    assert_eq!(cluster.state.stranded_on(&app), None);
+    cluster.must(Command::Drain { agent_id: AgentId::new("a") });
+    assert_eq!(cluster.state.stranded_on(&app).as_deref(), Some("a"));
+    let options = BackupOptions { plain_volumes: Some(PlainVolumeCopy::Pause), ..<_>::default() };
+    assert!(plan_backup(&cluster.state, &options).unwrap_err().contains("a is drained"));
+    cluster.update(App { instances: 0, ..App::clone(&app) });
+    cluster.finish();
+    assert_eq!(plan_backup(&cluster.state, &options).unwrap().volumes.len(), 2);
+}
+
+#[test]
 fn a_backup_is_overdue_once_the_next_one_is_due() {
     const HOUR_MS: u64 = 60 * 60 * 1000;
     let (mut cluster, date) = (cluster(&["a"]), Time(1000 * HOUR_MS));

@@ -118,7 +118,7 @@ pub(crate) async fn update(
     });
     let outdated = outdated.map_err(ProposeError::Rejected)?;
     for (_, app) in &outdated {
-        image_updates::check_volumes(&leader, app).await?;
+        image_updates::check_update(&leader, app).await?;
     }
     let mut watch = new_watch(&leader);
     watch.always_rolls_back = op.rollback;

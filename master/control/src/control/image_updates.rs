@@ -2,7 +2,7 @@
 
 use super::Control;
 use super::deployer::RandomIds;
-use crate::image_updates::{UpdateError, check_volumes, new_watch, prepare, pull, record};
+use crate::image_updates::{UpdateError, check_update, new_watch, prepare, pull, record};
 use crate::leader::Leader;
 use bramble_core::command::Command;
 use bramble_core::deploy::conclude_updates;
@@ -104,7 +104,7 @@ async fn update(leader: &Leader, ids: &[AppId], date: Time) -> Result<(), Update
         Vec::from_iter(apps.iter().filter_map(|app| Some((app, untried_update(state, app)?))))
     });
     for (app, _) in &updates {
-        check_volumes(leader, app).await?;
+        check_update(leader, app).await?;
     }
     for (_, updated) in updates {
         changes.push(prepare(leader, updated, Some(&watch)).await?.0);

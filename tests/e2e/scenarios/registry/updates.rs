@@ -32,6 +32,9 @@ fn a_failing_update_is_rolled_back_unless_it_may_have_migrated_data() {
         node.succeeds(&["restart", app, "--wait"]);
         says(&node, app, "one");
     }
+    node.succeeds(&["node", "drain", "node-1"]);
+    assert!(node.fails(&["update", "shop"]).contains("node-1 is drained"));
+    node.succeeds(&["node", "undrain", "node-1"]);
     node.succeeds(&["update", "shop/web"]);
     says(&node, "shop/web", "two");
     node.succeeds(&["rollback", "shop/web", "--wait"]);

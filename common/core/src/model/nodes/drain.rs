@@ -1,6 +1,6 @@
 //! Draining agents, rebalanced tasks, and the agents that are ineligible because of either.
 
-use crate::model::{AgentId, AppId, Goal, State, Task, Time};
+use crate::model::{AgentId, App, AppId, Goal, State, Task, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -74,6 +74,14 @@ pub enum VolumeConflict {
 }
 
 impl State {
+    /// Returns the name of a drained node that an app's task cannot leave. If that task stops, nothing replaces it.
+    pub fn stranded_on(&self, app: &App) -> Option<String> {
+        let is_tied = app.has_local_data() || app.wants_devices() || app.pinned_node().is_some();
+        let mut tasks = self.instances_of(&app.id).flat_map(|instance| &instance.task);
+        let task = tasks.find(|task| is_tied && self.is_draining(&task.agent_id))?;
+        Some(self.agent_name(&task.agent_id))
+    }
+
     /// Returns whether an agent is draining.
     pub fn is_draining(&self, agent_id: &AgentId) -> bool {
         self.draining.contains_key(agent_id)
