@@ -451,3 +451,22 @@ fn orphans_are_found_by_their_whole_name() {
     let found: Vec<_> = orphans_named(&cluster.state, &reports, "db").collect();
     assert_eq!(found, [(&earlier[1], &AgentId::new("n2"))]);
 }
+
+#[test]
+fn a_task_whose_volume_stays_on_a_drained_node_fits_nowhere() {
+    let app = replicated(None).stored("/db").app.clone();
+    let storage = Some(StorageSupport { btrfs_missing: None });
+    let agents =
+        ["n1", "n2"].map(|name| Agent { storage: storage.clone(), ..agent(name, 1000, 1024) });
+    let mut cluster = TestCluster::with(agents.into());
+    cluster.must(Command::ChangeVolume(VolumeChange::Create(Box::new(NewVolume {
+        name: "db".into(),
+        scope: "/".into(),
+        node: Some(AgentId::new("n1")),
+        ..NewVolume::default()
+    }))));
+    cluster.must(Command::Drain { agent_id: AgentId::new("n1") });
+    let forecast =
+        bramble_core::scheduler::forecast_pending(&cluster.state, cluster.offers(), &app);
+    assert_eq!((forecast.unplaced, forecast.placements), (1, BTreeMap::new()));
+}
