@@ -22,9 +22,9 @@ COMMANDS = {
     f"up -d --wait of {SERVICES} services": ("up -d --wait", "<= 0.5 x"),
     "up -d without changes": ("up -d", ""),
     "exec -T, 100 MB of input": ("exec -T s0 busybox dd of=/piped bs=64k < data", "<= 1.2 x"),
-    "exec -T, 100 MB of output": ("exec -T s0 busybox cat /piped > piped", "<= 1.2 x"),
+    "exec -T, 100 MB of output": ("exec -T s0 busybox cat /piped > copy", "<= 1.2 x"),
     "cp, 100 MB into a container": ("cp data s0:/copied", "<= 1.2 x"),
-    "cp, 100 MB out of a container": ("cp s0:/copied copied", "<= 1.2 x"),
+    "cp, 100 MB out of a container": ("cp s0:/copied copy", "<= 1.2 x"),
 }
 
 
@@ -41,18 +41,21 @@ def project(directory: pathlib.Path, services: list[str]) -> pathlib.Path:
     return directory
 
 
-def everyday_commands(compose: list[str], directory: pathlib.Path, rounds: int) -> dict[str, float]:
-    """Returns the median time of each of COMMANDS."""
-    times: dict[str, list[float]] = {name: [] for name in COMMANDS}
+def everyday_commands(engines: list[list[str]], directory: pathlib.Path, rounds: int) -> list[dict[str, float]]:
+    """Returns each engine's median time of each of COMMANDS. They take turns, because the host's speed drifts."""
+    times: list[dict[str, list[float]]] = [{name: [] for name in COMMANDS} for _ in engines]
     for _ in range(rounds + 1):
         for name, (line, _) in COMMANDS.items():
-            times[name].append(timed(["sh", "-c", f"{shlex.join(compose)} {line}"], directory))
-        for copy in ("piped", "copied"):
-            assert filecmp.cmp(directory / "data", directory / copy, shallow=False), f"{copy} differs"
-            (directory / copy).unlink()
-        timed(compose, directory, "down")
+            for compose, own in zip(engines, times, strict=True):
+                os.sync()
+                own[name].append(timed(["sh", "-c", f"{shlex.join(compose)} {line}"], directory))
+                if line.endswith(" copy"):
+                    assert filecmp.cmp(directory / "data", directory / "copy", shallow=False), f"{name}: wrong data"
+                    (directory / "copy").unlink()
+        for compose in engines:
+            timed(compose, directory, "down")
     # The first round pulls the image.
-    return {name: statistics.median(all_rounds[1:]) for name, all_rounds in times.items()}
+    return [{name: statistics.median(all_rounds[1:]) for name, all_rounds in own.items()} for own in times]
 
 
 def records_mb(binary: str, root: pathlib.Path, count: int) -> float:
@@ -101,12 +104,15 @@ def measure(binary: str, directory: str, rows: Rows, quick: bool) -> None:
     busybox_image(f"{root}/image.tar")
     for name in ("docker", "bramble", "records"):
         (root / name).mkdir()
-    with host_network(), registry(REGISTRY, f"{root}/docker", f"{root}/image.tar", "bench:1"):
-        with docker_compose(root / "docker") as compose:
-            theirs = everyday_commands(compose, ten, rounds)
-    with host_network(), registry(REGISTRY, f"{root}/bramble", f"{root}/image.tar", "bench:1"):
+    with (
+        host_network(),
+        registry(REGISTRY, f"{root}/docker", f"{root}/image.tar", "bench:1"),
+        docker_compose(root / "docker") as peer,
+        host_network(),
+        registry(REGISTRY, f"{root}/bramble", f"{root}/image.tar", "bench:1"),
+    ):
         with bramble_compose(binary, root / "bramble") as compose:
-            ours = everyday_commands(compose, ten, rounds)
+            theirs, ours = everyday_commands([peer, compose], ten, rounds)
             seconds, is_same = unchanged_files(compose, root, rounds)
         count = 10 if quick else 100
         rows.append((f"{count} projects with {REVISIONS} revisions each: extra memory of a master",

@@ -3,6 +3,7 @@
 import contextlib
 import ctypes
 import http.client
+import itertools
 import os
 import pathlib
 import shlex
@@ -17,6 +18,7 @@ from node_driver import RESOURCES, Api, Node
 
 CGROUPS = pathlib.Path("/sys/fs/cgroup")
 CLONE_NEWNET = 0x40000000
+SANDBOX_NUMBERS = itertools.count()
 TASK_MB = 64
 TIMEOUT_S = 300
 
@@ -90,7 +92,7 @@ def sandbox(command: list[str], log: pathlib.Path) -> Iterator[tuple[subprocess.
     Nomad ignores `cgroup_parent` and always creates its cgroups at the root of each hierarchy, so only a
     cgroup namespace keeps it apart from the host and from another Nomad.
     """
-    cgroups, mounts = cgroup_layout(f"bramble-bench-{os.getpid()}-sandbox")
+    cgroups, mounts = cgroup_layout(f"bramble-bench-{os.getpid()}-sandbox-{next(SANDBOX_NUMBERS)}")
     with contextlib.ExitStack() as cleanup:
         for cgroup in cgroups:
             cgroup.mkdir()
