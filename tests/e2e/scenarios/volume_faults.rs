@@ -313,3 +313,23 @@ fn data_within_the_size_survives_partial_overwrites_full_transfers_and_imports()
     node.succeeds(&["volume", "move", "imported", "second"]);
     assert_eq!(node.volume("imported")["reservedBytes"], 32 << 20);
 }
+
+#[e2e(seconds = 15)]
+fn a_move_survives_the_deletion_of_its_parent_snapshot() {
+    let programs = tempfile::tempdir().unwrap();
+    let wrapper = r#"#!/bin/sh
+PATH=/usr/sbin:/usr/bin:/sbin:/bin
+if [ "$2 $3" = "send -p" ] && rm "$0.armed" 2>/dev/null; then btrfs -q subvolume delete "$4" >&2; fi
+exec btrfs "$@""#;
+    std::fs::write(programs.path().join("btrfs"), wrapper).unwrap();
+    sh(programs.path(), "chmod +x btrfs");
+    let path = format!("{}:{}", programs.path().display(), std::env::var("PATH").unwrap());
+    let node = Node::builder().name("first").env("PATH", path.as_ref()).start();
+    let _second = two_copies(&node, "first");
+    node.shell("app", "echo new > data/new");
+    sh(programs.path(), "touch btrfs.armed");
+    node.succeeds(&["volume", "move", "db", "second"]);
+    assert!(!programs.path().join("btrfs.armed").exists(), "no parent was deleted");
+    assert_eq!(node.shell("app", "cat data/new"), "new\n");
+    assert_intact(&node);
+}

@@ -64,6 +64,23 @@ impl<'a> Sender<'a> {
         snapshot: Snapshot,
         progress: impl Fn(u64) + Sync,
     ) -> Result<(), VolumeError> {
+        let _also_between_attempts = self.volume.pin(snapshot);
+        let sent = self.try_snapshot(snapshot, &progress).await;
+        // A pin does not stop a deletion that has begun, or one that frees space for the tasks.
+        let is_deleted = |parent: &Pin<'_>| !self.volume.store.snapshots().contains(&parent.1);
+        if matches!(sent, Err(VolumeError::Program { .. }))
+            && self.common.as_ref().is_some_and(is_deleted)
+        {
+            return self.try_snapshot(snapshot, &progress).await;
+        }
+        sent
+    }
+
+    async fn try_snapshot(
+        &mut self,
+        snapshot: Snapshot,
+        progress: impl Fn(u64) + Sync,
+    ) -> Result<(), VolumeError> {
         let (store, pin) = (&self.volume.store, self.volume.pin(snapshot));
         let (stream, theirs) = self.open().await?;
         if !theirs.contains(&snapshot) {
