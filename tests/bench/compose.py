@@ -41,8 +41,10 @@ def project(directory: pathlib.Path, services: list[str]) -> pathlib.Path:
     return directory
 
 
-def everyday_commands(engines: list[list[str]], directory: pathlib.Path, rounds: int) -> list[dict[str, float]]:
-    """Returns each engine's median time of each of COMMANDS. They take turns, because the host's speed drifts."""
+def everyday_commands(
+    engines: list[list[str]], directory: pathlib.Path, rounds: int
+) -> list[dict[str, float]]:
+    """Returns each engine's median times of COMMANDS. They take turns, because the host's speed drifts."""
     times: list[dict[str, list[float]]] = [{name: [] for name in COMMANDS} for _ in engines]
     for _ in range(rounds + 1):
         for name, (line, _) in COMMANDS.items():
@@ -50,7 +52,7 @@ def everyday_commands(engines: list[list[str]], directory: pathlib.Path, rounds:
                 os.sync()
                 own[name].append(timed(["sh", "-c", f"{shlex.join(compose)} {line}"], directory))
                 if line.endswith(" copy"):
-                    assert filecmp.cmp(directory / "data", directory / "copy", shallow=False), f"{name}: wrong data"
+                    assert filecmp.cmp(directory / "data", directory / "copy", shallow=False), name
                     (directory / "copy").unlink()
         for compose in engines:
             timed(compose, directory, "down")
