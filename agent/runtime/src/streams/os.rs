@@ -108,19 +108,28 @@ impl InitClient {
     }
 
     /// Saves an update file to disk and has init write it to the spare slot.
-    async fn install(&self, file: impl AsyncRead) -> Result<(), String> {
-        tokio::fs::create_dir_all(&self.dir).await.map_err(|error| error.to_string())?;
+    async fn install(&self, file: impl AsyncRead) -> Result<(), InstallError> {
+        tokio::fs::create_dir_all(&self.dir).await.map_err(InstallError::Receive)?;
         let path = RemoveOnDrop(self.dir.join(UPDATE_FILE));
-        receive(file, &path.0)
-            .await
-            .map_err(|error| format!("failed to receive the update: {error}"))?;
+        receive(file, &path.0).await.map_err(InstallError::Receive)?;
         let request = Request::Stage { path: path.0.display().to_string() };
         match self.call(&request, WRITE_TIMEOUT).await {
-            Ok(Reply::Refused(reason)) => Err(reason),
+            Ok(Reply::Refused(reason)) => Err(InstallError::Refused(reason)),
             Ok(_) => Ok(()),
-            Err(error) => Err(describe_error(&error)),
+            Err(error) => Err(InstallError::Init(error)),
         }
     }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum InstallError {
+    #[error("failed to receive the update: {0}")]
+    Receive(io::Error),
+    #[error("{}", describe_error(.0))]
+    Init(io::Error),
+    /// Init's reason, such as a wrong board or checksum.
+    #[error("{0}")]
+    Refused(String),
 }
 
 /// A temporary file that is removed on drop.
@@ -243,7 +252,7 @@ pub(super) async fn stage(
         tokio::select! {
             result = &mut installing => break match result {
                 Ok(()) => LoadProgress::Done(Vec::new()),
-                Err(reason) => LoadProgress::Failed(reason),
+                Err(error) => LoadProgress::Failed(error.to_string()),
             },
             _ = ticks.tick() => {
                 let total_read = bytes_read.load(Ordering::Relaxed);

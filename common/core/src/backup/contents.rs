@@ -1,5 +1,6 @@
 //! Lists what a full backup copies, how it does so, and what it leaves out.
 
+use super::BackupPlanError;
 use crate::model::{
     AgentId, App, AppId, BackupOptions, ExternalSource, HostDirectory, LocalPaths, PlainVolumeCopy,
     State, TaskId, TaskState, Volume, VolumeFormat, VolumeId, VolumeRecord, VolumeSource,
@@ -84,19 +85,22 @@ impl VolumeRecord {
 
 /// # Errors
 /// The options name something that does not exist, a choice is missing, or data is out of reach.
-pub fn plan_backup(state: &State, options: &BackupOptions) -> Result<BackupPlan, String> {
+pub fn plan_backup(state: &State, options: &BackupOptions) -> Result<BackupPlan, BackupPlanError> {
     let mut undecided = Vec::new();
     let volumes = volume_sets(state, options, &mut undecided)?;
     let mut plan = BackupPlan { volumes, ..BackupPlan::default() };
     for directory in host_directories(state, options, &mut plan.omitted) {
         let HostDirectory { node, path } = &directory;
         let agent = state.agents.values().find(|agent| agent.name == *node);
-        let agent = agent
-            .ok_or_else(|| format!("cannot back up {node}:{path}: no agent is named {node}"))?;
+        let agent = agent.ok_or_else(|| BackupPlanError::UnknownNode {
+            node: node.clone(),
+            path: path.clone(),
+        })?;
         if !agent.reachable {
-            return Err(format!(
-                "cannot back up {node}:{path}: {node} is unreachable. Start that node, or leave the path out"
-            ));
+            return Err(BackupPlanError::PathUnreachable {
+                node: node.clone(),
+                path: path.clone(),
+            });
         }
         let mut paused = writers(state, &directory);
         if !paused.is_empty() && options.plain_volumes.is_none() {
@@ -117,11 +121,7 @@ pub fn plan_backup(state: &State, options: &BackupOptions) -> Result<BackupPlan,
         plan.host_directories.push(set);
     }
     if !undecided.is_empty() {
-        return Err(format!(
-            "these volumes are in use and have no snapshots: {}. Add --pause to stop their apps during the \
-             copy, or --live to copy them while the apps write, which can corrupt the copy of a database",
-            undecided.join(", ")
-        ));
+        return Err(BackupPlanError::Undecided(undecided));
     }
     let excluded = options.exclude.iter().filter(|name| state.volume_named(name).is_some());
     plan.omitted.extend(excluded.map(|name| format!("the volume {name}, which was excluded")));
@@ -198,7 +198,7 @@ fn volume_sets(
     state: &State,
     options: &BackupOptions,
     undecided: &mut Vec<String>,
-) -> Result<Vec<VolumeSet>, String> {
+) -> Result<Vec<VolumeSet>, BackupPlanError> {
     let is_included =
         |volume: &VolumeRecord| volume.has_data() && !options.exclude.contains(&volume.name);
     let (users, mut planned) = (state.apps_by_volume(), BTreeSet::new());
@@ -244,28 +244,29 @@ fn volume_sets(
     Ok(sets)
 }
 
-fn check_available(state: &State, volume: &VolumeRecord, owner: &AgentId) -> Result<(), String> {
-    let name = &volume.name;
-    let problem = if volume.awaits_restore {
-        "it still waits for its data from a backup. Finish that restore".to_string()
-    } else if state.is_reachable(owner) {
+fn check_available(
+    state: &State,
+    volume: &VolumeRecord,
+    owner: &AgentId,
+) -> Result<(), BackupPlanError> {
+    if volume.awaits_restore {
+        return Err(BackupPlanError::AwaitsRestore(volume.name.clone()));
+    }
+    if state.is_reachable(owner) {
         return Ok(());
-    } else {
-        format!("{} is unreachable. Start that node", state.agent_name(owner))
-    };
-    Err(format!("cannot back up the volume {name}: {problem}, or add --exclude {name}"))
+    }
+    Err(BackupPlanError::VolumeUnreachable {
+        volume: volume.name.clone(),
+        node: state.agent_name(owner),
+    })
 }
 
 /// Fails if the tasks that stop for the copy of `item` could not start again.
-fn check_resumable(state: &State, node: &AgentId, item: &str) -> Result<(), String> {
+fn check_resumable(state: &State, node: &AgentId, item: &str) -> Result<(), BackupPlanError> {
     if !state.is_draining(node) {
         return Ok(());
     }
-    let node = state.agent_name(node);
-    Err(format!(
-        "cannot pause the apps of {item}: they could not start again, because {node} is drained. Run \
-         `bramble node undrain {node}`, stop them first, or add --exclude {item}"
-    ))
+    Err(BackupPlanError::Drained { item: item.into(), node: state.agent_name(node) })
 }
 
 fn add_hooks(state: &State, app: &App, plan: &mut BackupPlan) {

@@ -1,5 +1,6 @@
 //! Chooses the nodes of a new cluster that take the places and the volumes of the old nodes.
 
+use super::RestorePlanError;
 use crate::model::{Agent, AgentId, App, Operator, State, VolumeId, VolumeRecord};
 use crate::scheduler::{AgentFit, free_resources, storage_conflict};
 use std::cmp::Reverse;
@@ -29,19 +30,15 @@ pub(super) fn successors<'a>(
     state: &'a State,
     saved: &State,
     requested: &BTreeMap<String, String>,
-) -> Result<Successors<'a>, String> {
+) -> Result<Successors<'a>, RestorePlanError> {
     let named = |name: &str| usable_agents(state).find(|agent| agent.name == name);
     let mut chosen = Successors::new();
     for (old, new) in requested {
         if !saved.agents.values().any(|agent| agent.name == *old) {
-            let names: Vec<&str> = saved.agents.values().map(|agent| agent.name.as_str()).collect();
-            return Err(format!(
-                "the backup has no node named {old}. Its nodes are {}",
-                names.join(", ")
-            ));
+            let known = saved.agents.values().map(|agent| agent.name.clone()).collect();
+            return Err(RestorePlanError::UnknownOldNode { node: old.clone(), known });
         }
-        let new =
-            named(new).ok_or_else(|| format!("this cluster has no available agent named {new}"))?;
+        let new = named(new).ok_or_else(|| RestorePlanError::UnknownNewNode(new.clone()))?;
         chosen.insert(old.clone(), new);
     }
     // A resumed restore continues with its first choice.
@@ -66,7 +63,7 @@ pub(super) fn successors<'a>(
             let taken: Vec<u64> = saved.agents.values().filter(is_predecessor).map(load).collect();
             (taken.is_empty(), taken.into_iter().fold(new.total.mem_bytes, u64::saturating_sub))
         });
-        chosen.insert(old.name.clone(), best.ok_or("this cluster has no available agent")?);
+        chosen.insert(old.name.clone(), best.ok_or(RestorePlanError::NoAgent)?);
     }
     Ok(chosen)
 }
@@ -96,7 +93,7 @@ pub(super) fn owners<'a>(
     saved: &State,
     successors: &Successors<'a>,
     request: &RestoreRequest,
-) -> Result<BTreeMap<VolumeId, &'a Agent>, String> {
+) -> Result<BTreeMap<VolumeId, &'a Agent>, RestorePlanError> {
     let mut free: BTreeMap<&AgentId, u64> =
         free_resources(state).into_iter().map(|(id, free)| (id, free.disk_bytes)).collect();
     let mut owners = BTreeMap::new();
@@ -129,14 +126,11 @@ pub(super) fn owners<'a>(
             let is_successor = successor.is_some_and(|successor| successor.id == agent.id);
             (conflict(agent).is_none(), suits_apps, is_successor, free_on(agent))
         });
-        let owner = restored.or(best).ok_or("this cluster has no available agent")?;
+        let owner = restored.or(best).ok_or(RestorePlanError::NoAgent)?;
         if restored.is_none() {
             if let Some(conflict) = conflict(owner) {
-                let (name, node) = (&volume.name, &owner.name);
-                return Err(format!(
-                    "no node can hold the volume {name}. On {node}: {}",
-                    conflict.describe()
-                ));
+                let (volume, node) = (volume.name.clone(), owner.name.clone());
+                return Err(RestorePlanError::NoRoom { volume, node, conflict });
             }
             free.entry(&owner.id).and_modify(|free| *free = free.saturating_sub(need_bytes));
         }

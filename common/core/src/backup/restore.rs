@@ -1,5 +1,6 @@
 //! Turns the state in a full backup into records for a new cluster, which keeps its own nodes and keys.
 
+use super::RestorePlanError;
 use super::placement::{self, RestoreRequest, Successors};
 use crate::command::{Rejection, RestoredRecord};
 use crate::model::{
@@ -57,10 +58,10 @@ pub fn plan_restore(
     state: &State,
     mut saved: State,
     request: &RestoreRequest,
-) -> Result<RestorePlan, String> {
-    state.check_restorable(&request.backup).map_err(|rejection| rejection.to_string())?;
+) -> Result<RestorePlan, RestorePlanError> {
+    state.check_restorable(&request.backup)?;
     if !saved.projects.is_empty() && !state.supports(crate::level::PROJECTS) {
-        return Err("the backup has Compose projects, so all masters must be upgraded first".into());
+        return Err(RestorePlanError::ProjectsUnsupported);
     }
     let mut target = state.clone();
     // The volumes that were stored next to a local repository must be next to it again.

@@ -2,6 +2,7 @@
 
 use crate::harness::*;
 use bramble_core::alerts::{AlertKind, derived_alerts};
+use bramble_core::backup::RestorePlanError;
 use bramble_core::backup::{CopyMethod, RestorePlan, RestoreRequest, plan_backup, plan_restore};
 use bramble_core::command::{BackupChange, Command, VolumeChange};
 use bramble_core::model::*;
@@ -28,7 +29,7 @@ fn old_cluster() -> TestCluster {
     old
 }
 
-fn plan(new: &TestCluster, old: &TestCluster) -> Result<RestorePlan, String> {
+fn plan(new: &TestCluster, old: &TestCluster) -> Result<RestorePlan, RestorePlanError> {
     plan_restore(
         &new.state,
         old.state.clone(),
@@ -92,6 +93,7 @@ fn a_restore_names_the_volume_that_no_node_can_hold() {
     assert!(
         plan_restore(&new.state, old.state, &request)
             .unwrap_err()
+            .to_string()
             .contains(&format!("hold the volume {name}"))
     );
 }
@@ -129,7 +131,10 @@ fn the_volume_of_an_app_without_instances_does_not_count_as_unused() {
     cluster.update(App { instances: 0, ..App::clone(&cluster.stored("/db").app) });
     cluster.finish();
     assert!(
-        plan_backup(&cluster.state, &BackupOptions::default()).unwrap_err().contains("--pause")
+        plan_backup(&cluster.state, &BackupOptions::default())
+            .unwrap_err()
+            .to_string()
+            .contains("--pause")
     );
     let options = BackupOptions { plain_volumes: Some(PlainVolumeCopy::Live), ..<_>::default() };
     assert_eq!(
@@ -146,7 +151,9 @@ fn a_backup_does_not_pause_tasks_that_cannot_start_again() {
     cluster.must(Command::Drain { agent_id: AgentId::new("a") });
     assert_eq!(cluster.state.stranded_on(&app).as_deref(), Some("a"));
     let options = BackupOptions { plain_volumes: Some(PlainVolumeCopy::Pause), ..<_>::default() };
-    assert!(plan_backup(&cluster.state, &options).unwrap_err().contains("a is drained"));
+    assert!(
+        plan_backup(&cluster.state, &options).unwrap_err().to_string().contains("a is drained")
+    );
     cluster.update(App { instances: 0, ..App::clone(&app) });
     cluster.finish();
     assert_eq!(plan_backup(&cluster.state, &options).unwrap().volumes.len(), 2);

@@ -5,6 +5,7 @@ use super::BackupError;
 use crate::leader::LeaderError;
 use crate::streams::StreamError;
 use crate::vault::VaultError;
+use bramble_core::backup::{BackupPlanError, RestorePlanError};
 use bramble_io::backup::FileError;
 use std::fmt;
 use std::time::Duration;
@@ -26,7 +27,11 @@ pub enum FullBackupError {
     Json(#[from] serde_json::Error),
     #[error(transparent)]
     Interrupted(#[from] tokio::task::JoinError),
-    /// The options or the request do not fit the cluster.
+    #[error(transparent)]
+    Plan(#[from] BackupPlanError),
+    #[error(transparent)]
+    RestorePlan(#[from] RestorePlanError),
+    /// The API or an agent has refused a step, with this message.
     #[error("{0}")]
     Rejected(String),
     #[error("another backup is running. Try again when it has finished")]
@@ -108,6 +113,7 @@ impl FullBackupError {
     pub fn is_retryable(&self) -> bool {
         match self.root_cause() {
             Self::Leader(error) => error.is_retryable(),
+            Self::Plan(error) => error.is_retryable(),
             other => matches!(
                 other,
                 Self::Busy

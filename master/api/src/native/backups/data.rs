@@ -56,7 +56,7 @@ pub(crate) async fn send_data(call: &RequestContext, body: Body) -> Result<Reply
     let (leader, options): (_, BackupOptions) = (leader(call)?, parse(call, body).await?);
     let plan = leader.store.read(|state| {
         let options = resolve_options(state, options)?;
-        plan_backup(state, &options).map_err(ApiError::Volume)
+        plan_backup(state, &options).map_err(|error| ApiError::Volume(error.to_string()))
     })?;
     respond_with_frames(call, |frames| async move {
         let (activity, started_at) =

@@ -51,7 +51,7 @@ pub(crate) async fn restore(
         return Err(ApiError::Volume(message.into()));
     }
     let mut plan =
-        plan_restore(&current, saved.state.clone(), &request).map_err(ApiError::Volume)?;
+        plan_restore(&current, saved.state.clone(), &request).map_err(FullBackupError::from)?;
     check_old_masters(&saved).await?;
     let (pending_directories, missing) = vacant_directories(call, &saved.contents, &mut plan).await;
     let view = RestoreView {

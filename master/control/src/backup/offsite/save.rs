@@ -79,7 +79,7 @@ pub async fn take_backup(
         let passphrase = vault.open(state, &BackupSecret::Passphrase.name())?;
         let passphrase = passphrase.ok_or(FullBackupError::NoPassphrase)?;
         let cluster = state.cluster.as_ref().map(|cluster| cluster.id.clone()).unwrap_or_default();
-        let plan = plan_backup(state, &settings.options).map_err(FullBackupError::Rejected)?;
+        let plan = plan_backup(state, &settings.options)?;
         Ok::<_, FullBackupError>((plan, passphrase, cluster))
     })?;
     let source = source.clone();
