@@ -132,6 +132,7 @@ mod tests {
             id: (*id).into(),
             app: "/a".into(),
             goes: *goes,
+            stranded: false,
             message: (*message).into(),
         };
         DrainView {

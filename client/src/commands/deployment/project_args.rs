@@ -30,7 +30,7 @@ pub struct DeployOptions {
     /// project's mode; for a new project, `bind` with `compose up` as root on a node]
     #[arg(long, value_name = "MODE")]
     pub local_paths: Option<LocalPaths>,
-    /// Send local files even if the app has changed them too
+    /// Apply local changes and deletions even if they replace the app's files
     #[arg(long)]
     pub overwrite_files: bool,
     /// With `always`, look up the tags of a project's images, and update the services whose tag has moved

@@ -155,7 +155,7 @@ async fn check_drains(client: &Client, apps: &[App]) -> Result<()> {
     let agents = client.call(op::ListAgents::new()).await?.parse()?;
     for agent in agents.iter().filter(|agent| agent.reachable && agent.drain.is_some()) {
         let tasks = client.call(op::GetDrain::new(&agent.id)).await?.parse()?.tasks;
-        let mut staying = tasks.iter().filter(|task| !task.goes);
+        let mut staying = tasks.iter().filter(|task| task.stranded);
         if let Some(task) = staying.find(|task| apps.iter().any(|app| app.id == task.app)) {
             anyhow::bail!(
                 "{0} could not start again, because {1} is drained. Nothing was stopped. Run \

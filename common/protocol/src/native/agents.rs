@@ -161,5 +161,8 @@ pub struct DrainTask {
     pub app: String,
     /// Whether the task will leave the agent without user action. If not, `message` explains why.
     pub goes: bool,
+    /// Whether no node could start a replacement if the task stopped now.
+    #[serde(default)]
+    pub stranded: bool,
     pub message: String,
 }

@@ -78,10 +78,14 @@ fn view(state: &State, name: &str) -> Result<DrainView, ApiError> {
 
 /// Lists the container of a framework as the tasks that it runs, under the framework's IDs.
 fn rows(state: &State, agent_id: &AgentId, remaining: &RemainingTask<'_>) -> Vec<DrainTask> {
+    let app = state.app_of(remaining.instance);
+    let is_tied = app.is_some_and(|app| state.is_stranded(app, remaining.task));
+    let goes = remaining.status.leaves_automatically();
     let mut row = DrainTask {
         id: remaining.task.id.to_string(),
         app: remaining.instance.app_id.to_string(),
-        goes: remaining.status.leaves_automatically(),
+        goes,
+        stranded: (is_tied && !goes) || matches!(remaining.status, DrainStatus::NoCapacity(_)),
         message: describe_drain_status(state, agent_id, &remaining.status),
     };
     let Some(framework) =

@@ -76,10 +76,15 @@ pub enum VolumeConflict {
 impl State {
     /// Returns the name of a drained node that an app's task cannot leave. If that task stops, nothing replaces it.
     pub fn stranded_on(&self, app: &App) -> Option<String> {
-        let is_tied = app.has_local_data() || app.wants_devices() || app.pinned_node().is_some();
         let mut tasks = self.instances_of(&app.id).flat_map(|instance| &instance.task);
-        let task = tasks.find(|task| is_tied && self.is_draining(&task.agent_id))?;
+        let task = tasks.find(|task| self.is_stranded(app, task))?;
         Some(self.agent_name(&task.agent_id))
+    }
+
+    /// Returns whether a task is on a drained node, and its app cannot start on another one.
+    pub fn is_stranded(&self, app: &App, task: &Task) -> bool {
+        let is_tied = app.has_local_data() || app.wants_devices() || app.pinned_node().is_some();
+        is_tied && self.is_draining(&task.agent_id)
     }
 
     /// Returns whether an agent is draining.
