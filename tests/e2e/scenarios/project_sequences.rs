@@ -50,7 +50,10 @@ fn tasks(node: &Node) -> BTreeMap<String, String> {
 }
 
 fn volumes(node: &Node) -> BTreeMap<String, String> {
-    pairs(&node.get("/v1/bramble/volumes"), "/id", "/name")
+    let mut listed = node.get("/v1/bramble/volumes");
+    // A deleted volume is listed without a name until its node has removed the files.
+    listed.as_array_mut().unwrap().retain(|volume| volume.get("name").is_some());
+    pairs(&listed, "/id", "/name")
 }
 
 fn sharing(mounts: &BTreeMap<String, String>) -> Sharing {
