@@ -28,7 +28,7 @@ impl fmt::Debug for Login {
 }
 
 /// The credentials for one registry.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 #[cfg_attr(test, derive(Debug))]
 pub(crate) enum RegistryAuth {
     Anonymous,

@@ -101,26 +101,35 @@ async fn resolve(leader: &Leader, image: String, policy: PullPolicy) -> Resolved
         (likely_holders(state, &image, connected), known, !state.image_digests(&image).is_empty())
     });
     let refresh = policy != PullPolicy::Missing && !is_loaded;
-    let reference = known.filter(|_| !refresh).unwrap_or_else(|| image.clone());
+    let reference = known.clone().filter(|_| !refresh).unwrap_or_else(|| image.clone());
     let login =
         leader.store.read(|state| leader.vault.registry_login(state, login_secret(state, &image)));
-    let request = StreamRequest::InspectImage { reference, refresh, login };
+    let request = StreamRequest::InspectImage { reference, refresh, login: login.clone() };
     let failed = |error: String| ResolvedImage { error: Some(error), ..ResolvedImage::default() };
     let mut found = failed("no connected node can look up images".into());
     let ask = async {
         for agent in agents.iter().take(AGENTS_PER_IMAGE_MAX) {
-            let response = async {
-                leader
-                    .open(agent, request.clone())
-                    .await?
-                    .read_response()
-                    .await
-                    .map_err(LeaderError::from)
-            };
-            found = response.await.unwrap_or_else(|error| failed(error.to_string()));
-            if found.error.is_none() {
-                break;
+            found = inspect(leader, agent, request.clone())
+                .await
+                .unwrap_or_else(|error| failed(error.to_string()));
+            if found.error.is_some() {
+                continue;
             }
+            let Some(digest) = &found.digest else { break };
+            leader.leader_state.images.record_lookup(digest, agent);
+            let is_used = || leader.store.read(|state| is_in_use(state, &image));
+            if let Some(reference) = known.filter(|known| !known.ends_with(digest) && is_used())
+                && let Ok(old) = inspect(
+                    leader,
+                    agent,
+                    StreamRequest::InspectImage { reference, refresh: false, login },
+                )
+                .await
+                && let Some(change) = architecture_change(&image, &old, &found)
+            {
+                found = failed(change);
+            }
+            break;
         }
     };
     if tokio::time::timeout(RESOLVE_TIMEOUT, ask).await.is_err() {
@@ -130,6 +139,31 @@ async fn resolve(leader: &Leader, image: String, policy: PullPolicy) -> Resolved
         ));
     }
     ResolvedImage { image, digest: found.digest.take().filter(|_| !is_loaded), ..found }
+}
+
+async fn inspect(
+    leader: &Leader,
+    agent: &AgentId,
+    request: StreamRequest,
+) -> Result<ResolvedImage, LeaderError> {
+    Ok(leader.open(agent, request).await?.read_response().await?)
+}
+
+fn is_in_use(state: &State, image: &str) -> bool {
+    let name = qualified_name(image);
+    let of_projects = state.projects.values().filter_map(|record| record.revisions.last());
+    of_projects.flat_map(|revision| revision.images.values()).any(|pinned| pinned.name == name)
+        || state.apps.values().any(|record| record.app.images().any(|used| used == name))
+}
+
+/// Publishers push an index before all its platforms are built, and a node then falls back to 32 bits.
+fn architecture_change(image: &str, old: &ResolvedImage, new: &ResolvedImage) -> Option<String> {
+    let (before, after, digest) =
+        (old.platform.as_ref()?, new.platform.as_ref()?, new.digest.as_ref()?);
+    (before.split('/').nth(1) != after.split('/').nth(1)).then(|| {
+format!("the new version of {image} is for {after}, but the current one is for {before}. Try again when \
+             its publisher has built it, or change the architecture by naming {image}@{digest}")
+})
 }
 
 /// Returns the secret with which a deployed app pulls an image.
@@ -291,4 +325,21 @@ async fn request(
 ) -> Result<Option<Snapshot>, LeaderError> {
     let mut stream = leader.open(owner, StreamRequest::Volume { id: id.clone(), request }).await?;
     Ok(stream.outcome().await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_another_architecture_is_a_change() {
+        let image = |platform: &str| ResolvedImage {
+            digest: Some("sha256:1".into()),
+            platform: Some(platform.into()),
+            ..<_>::default()
+        };
+        let changes = |old, new| architecture_change("app", &image(old), &image(new)).is_some();
+        assert!(changes("linux/amd64", "linux/386") && changes("linux/arm64", "linux/arm/v7"));
+        assert!(!changes("linux/arm/v6", "linux/arm/v7"));
+    }
 }

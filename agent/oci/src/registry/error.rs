@@ -83,6 +83,8 @@ pub enum PullError {
         message: String,
         retry_after: Option<Duration>,
     },
+    #[error("{reason} (the registry is not asked again for {} s)", remaining.as_secs() + 1)]
+    BackingOff { reason: String, remaining: Duration },
     #[error("download of {what} was interrupted: {why}")]
     Transfer { what: String, why: String },
     #[error("cannot create an HTTP client")]
@@ -120,6 +122,18 @@ impl PullError {
             PullError::Status { status, .. } => *status >= 500 || *status == 408,
             _ => false,
         }
+    }
+
+    /// Whether repeating the request would cost the registry's quota or a download.
+    pub(super) fn needs_backoff(&self) -> bool {
+        matches!(
+            self,
+            Self::Denied { .. }
+                | Self::Limited { .. }
+                | Self::Token { .. }
+                | Self::Status { .. }
+                | Self::Store(StoreError::DigestMismatch { .. } | StoreError::SizeMismatch { .. })
+        )
     }
 
     /// The delay that the server requested with `Retry-After`.

@@ -6,6 +6,7 @@ use super::*;
 use crate::model::OCI_INDEX;
 use crate::testing::*;
 use bramble_skip::require_root;
+use futures_util::StreamExt;
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Bytes, Frame, Incoming};
@@ -17,6 +18,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::time::Instant;
 use tokio::net::TcpListener;
 
 type Body = BoxBody<Bytes, std::io::Error>;
@@ -48,6 +50,9 @@ enum Failure {
     Limited(&'static str),
     /// Announces the whole length and sends half.
     Half,
+    /// Sends ten bytes of the requested range.
+    Cut,
+    Forbidden,
     /// Sends half and then nothing more, without closing the connection.
     Stall,
 }
@@ -147,8 +152,13 @@ impl FakeRegistry {
                 reply.headers_mut().insert("retry-after", after.parse().unwrap());
                 reply
             }
-            Some(Failure::Half) => {
-                let half = Bytes::from(data[..data.len() / 2].to_vec());
+            Some(Failure::Forbidden) => reply(StatusCode::FORBIDDEN, ""),
+            Some(failure @ (Failure::Half | Failure::Cut)) => {
+                let from =
+                    range.trim_start_matches("bytes=").trim_end_matches('-').parse().unwrap_or(0);
+                let data = &data[from..];
+                let length = if matches!(failure, Failure::Cut) { 10 } else { data.len() / 2 };
+                let half = Bytes::from(data[..length].to_vec());
                 let rest = async {
                     // Yield once, so that the server flushes the first half before the error.
                     tokio::task::yield_now().await;
@@ -158,6 +168,9 @@ impl FakeRegistry {
                 let frames = half.chain(futures_util::stream::once(rest));
                 let mut reply = Response::new(BodyExt::boxed(StreamBody::new(frames)));
                 reply.headers_mut().insert("content-length", data.len().into());
+                if from > 0 {
+                    *reply.status_mut() = StatusCode::PARTIAL_CONTENT;
+                }
                 reply
             }
             Some(Failure::Stall) => {
@@ -259,6 +272,11 @@ impl Fixture {
         registry.pull(&self.store, &fake.name(version), None, &|_| {}).await
     }
 
+    /// Lists the store without its partial downloads.
+    fn content(&self) -> Vec<String> {
+        listing(self.store.root()).into_iter().filter(|line| !line.contains("/partial/")).collect()
+    }
+
     /// Runs a pull that must fail, and checks that the store is unchanged.
     async fn refused(
         &self,
@@ -266,9 +284,9 @@ impl Fixture {
         login: bool,
         version: &str,
     ) -> (PullError, String) {
-        let before = listing(self.store.root());
+        let before = self.content();
         let error = self.pull(fake, login, version).await.expect_err("must be refused");
-        assert_eq!(listing(self.store.root()), before, "left behind after {error}");
+        assert_eq!(self.content(), before, "left behind after {error}");
         let text = chain(&error);
         (error, text)
     }
@@ -476,13 +494,13 @@ async fn rate_limits_and_token_errors_are_retried_by_status_and_header() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_dropped_pull_leaves_nothing() {
+async fn the_layers_of_a_dropped_pull_are_collected() {
     require_root();
     let (members, _, layer) = sample(gzip);
     let fake =
         FakeRegistry::start(Access::Anonymous, &members, &[(&layer, &[Failure::Stall])]).await;
     let fixture = Fixture::new();
-    let before = listing(fixture.store.root());
+    let before = fixture.content();
     let (unpacking, mut progress_rx) = tokio::sync::mpsc::unbounded_channel();
     let progress = move |line: String| unpacking.send(line).unwrap();
     let registry = registry(fixture.dir.path(), false, fake.address);
@@ -492,11 +510,12 @@ async fn a_dropped_pull_leaves_nothing() {
         // The upper layer is being unpacked while the lower one stalls.
         () = async { while !progress_rx.recv().await.unwrap().ends_with("unpacking") {} } => {}
     }
+    registry.collect_garbage(&fixture.store, true);
     // Work in progress holds the store until it finishes.
     while Arc::strong_count(&fixture.store) > 1 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(listing(fixture.store.root()), before);
+    assert_eq!(fixture.content(), before);
     // The dropped pull has released its locks.
     fixture.pull(&fake, false, "").await.unwrap();
 }
@@ -524,4 +543,51 @@ fn tls_verification_is_skipped_only_for_insecure_registries() {
     for (name, expected) in cases {
         assert_eq!(registry.is_insecure(name), expected, "{name}");
     }
+}
+
+/// Pulls the sample image repeatedly with one client, as a task that restarts does.
+async fn attempts(
+    fake: &FakeRegistry,
+    fixture: &Fixture,
+    count: usize,
+) -> Result<Image, PullError> {
+    let (registry, name) = (registry(fixture.dir.path(), false, fake.address), fake.name(""));
+    for _ in 1..count {
+        registry.pull(&fixture.store, &name, None, &|_| {}).await.unwrap_err();
+    }
+    registry.pull(&fixture.store, &name, None, &|_| {}).await
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn a_download_continues_while_it_progresses_and_in_the_next_pull() {
+    require_root();
+    let (members, _, layer) = sample(plain);
+    let failures = [&[Failure::Cut; 20][..], &[Failure::Forbidden]].concat();
+    let fake = FakeRegistry::start(Access::Anonymous, &members, &[(&layer, &failures)]).await;
+    attempts(&fake, &Fixture::new(), 2).await.unwrap();
+    assert_eq!(fake.count(&format!("{layer} bytes=200-")), 2, "{:?}", fake.requests);
+    assert_eq!(fake.count("GET /v2/library/app/manifests"), 1);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn an_image_that_does_not_fit_is_downloaded_once() {
+    require_root();
+    let (members, _, _) = sample(gzip);
+    let fake = FakeRegistry::start(Access::Anonymous, &members, &[]).await;
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open_limited(dir.path(), Some(1_000)).unwrap();
+    let error = attempts(&fake, &Fixture { dir, store }, 5).await.unwrap_err();
+    assert!(chain(&error).contains("not enough disk space"), "{error}");
+    assert!(fake.count("GET") <= 4, "{:?}", fake.requests);
+}
+
+#[tokio::test]
+async fn a_rate_limit_holds_for_later_pulls() {
+    let failures = [("library/app/manifests/latest", &[Failure::Limited("3600")][..])];
+    let fake = FakeRegistry::start(Access::Anonymous, &sample(gzip).0, &failures).await;
+    let error = attempts(&fake, &Fixture::new(), 5).await.unwrap_err();
+    assert!(matches!(error, PullError::BackingOff { .. }), "{error}");
+    assert_eq!(fake.count("/v2/"), 1);
 }

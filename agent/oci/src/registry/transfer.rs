@@ -1,4 +1,4 @@
-//! Registry downloads: documents are read into memory, blobs into staging files.
+//! Registry downloads: documents are read into memory, layers into partial files.
 //!
 //! Retries are bounded, and an interrupted blob download resumes at its offset. Network reads run
 //! on the async runtime and file writes on a blocking thread.
@@ -10,7 +10,7 @@ use crate::digest::Digest;
 use crate::model::{
     DOCKER_LIST, DOCKER_MANIFEST, DOCUMENT_BYTES_MAX, Descriptor, OCI_INDEX, OCI_MANIFEST,
 };
-use crate::store::{BlobWriter, Staged, StoreError};
+use crate::store::{Partial, Staged, StoreError};
 use bytes::Bytes;
 use reqwest::header::{ACCEPT, HeaderMap, HeaderName, HeaderValue, RANGE};
 use reqwest::{Method, Response, StatusCode};
@@ -116,38 +116,87 @@ pub(super) async fn fetch_document(pull: &Pull, version: &str) -> Result<Vec<u8>
     }
 }
 
-/// Downloads a blob into the session's directory and verifies it against its descriptor.
+pub(super) async fn fetch_config(
+    pull: &Pull,
+    descriptor: &Descriptor,
+) -> Result<Vec<u8>, PullError> {
+    let fetch = async || {
+        let body = read_body(open(pull, descriptor, 0).await?, descriptor.size).await;
+        body.map_err(|error| PullError::transport(error, &pull.name))
+    };
+    let mut retries = Retries::new(BLOB_RETRY_DELAYS_MS);
+    let body = loop {
+        match fetch().await {
+            Ok(body) => break body,
+            Err(error) => retries.wait_or_fail(error).await?,
+        }
+    };
+    let (expected, actual) = (descriptor.digest.clone(), Digest::of(&body));
+    if actual != expected {
+        let what = format!("configuration of {}", pull.name);
+        return Err(StoreError::DigestMismatch { what, expected, actual }.into());
+    }
+    Ok(body)
+}
+
+/// Downloads the rest of a layer, and verifies it against its descriptor.
 pub(super) async fn fetch_blob(
     pull: &Pull,
     descriptor: &Descriptor,
     description: &str,
 ) -> Result<Staged, PullError> {
-    let mut retries = Retries::new(BLOB_RETRY_DELAYS_MS);
-    let mut writer = new_writer(pull).await?;
-    let staged = loop {
-        let response = match open(pull, descriptor, writer.size()).await {
-            Ok(response) => {
-                // A registry may ignore the range and send the whole blob.
-                if writer.size() > 0 && response.status() != StatusCode::PARTIAL_CONTENT {
-                    writer = new_writer(pull).await?;
-                }
-                response
-            }
+    let digest = descriptor.digest.clone();
+    let mut partial =
+        pull.work(move |session| Ok(Partial::open(session.store(), &digest)?)).await?;
+    partial = download(pull, partial, descriptor, description).await?;
+    // A power cut or another node may have left wrong bytes.
+    if partial.is_resumed() && partial.digest() != descriptor.digest {
+        partial = download(pull, restart(pull, partial).await?, descriptor, description).await?;
+    }
+    let (staged, digest) = (partial.finish(), descriptor.digest.clone());
+    let Err(error) = staged.check(description, &digest, Some(descriptor.size)) else {
+        return Ok(staged);
+    };
+    pull.work(move |session| {
+        session.store().discard_partial(&digest);
+        Err(error.into())
+    })
+    .await
+}
+
+async fn download(
+    pull: &Pull,
+    mut partial: Partial,
+    descriptor: &Descriptor,
+    description: &str,
+) -> Result<Partial, PullError> {
+    let (mut retries, mut furthest) = (Retries::new(BLOB_RETRY_DELAYS_MS), partial.size());
+    while partial.size() < descriptor.size {
+        let response = match open(pull, descriptor, partial.size()).await {
+            Ok(response) => response,
             Err(error) => {
                 retries.wait_or_fail(error).await?;
                 continue;
             }
         };
-        let (returned_writer, result) =
-            copy(pull, writer, response, descriptor.size, description).await?;
-        writer = returned_writer;
-        match result {
-            Ok(()) => break writer.finish(),
-            Err(error) => retries.wait_or_fail(error).await?,
+        // A registry may ignore the range and send the whole blob.
+        if partial.size() > 0 && response.status() != StatusCode::PARTIAL_CONTENT {
+            partial = restart(pull, partial).await?;
         }
-    };
-    staged.check(description, &descriptor.digest, Some(descriptor.size))?;
-    Ok(staged)
+        let result;
+        (partial, result) = copy(pull, partial, response, descriptor.size, description).await?;
+        let Err(error) = result else { break };
+        // Only attempts without progress count.
+        if partial.size() > furthest {
+            (retries, furthest) = (Retries::new(BLOB_RETRY_DELAYS_MS), partial.size());
+        }
+        retries.wait_or_fail(error).await?;
+    }
+    Ok(partial)
+}
+
+async fn restart(pull: &Pull, partial: Partial) -> Result<Partial, PullError> {
+    pull.work(move |_| Ok(partial.restart()?)).await
 }
 
 async fn open(pull: &Pull, blob: &Descriptor, offset: u64) -> Result<Response, PullError> {
@@ -158,24 +207,20 @@ async fn open(pull: &Pull, blob: &Descriptor, offset: u64) -> Result<Response, P
     pull.client.send(Method::GET, &format!("blobs/{}", blob.digest), range).await
 }
 
-async fn new_writer(pull: &Pull) -> Result<BlobWriter, PullError> {
-    pull.work(|session| Ok(session.stage()?)).await
-}
-
 /// Copies the response body to `writer`. The outer error is fatal. After an inner error, the writer
 /// holds all data received so far.
 async fn copy(
     pull: &Pull,
-    mut writer: BlobWriter,
+    mut writer: Partial,
     mut response: Response,
     size: u64,
     description: &str,
-) -> Result<(BlobWriter, Result<(), PullError>), PullError> {
+) -> Result<(Partial, Result<(), PullError>), PullError> {
     let (chunks, mut received) = mpsc::channel::<Bytes>(QUEUED_CHUNKS_MAX);
     let mut bytes = writer.size();
     let writing = pull.work(move |session| {
         while let Some(chunk) = received.blocking_recv() {
-            writer.write(&chunk, session.budget())?;
+            writer.writer().write(&chunk, session.budget())?;
         }
         Ok(writer)
     });

@@ -10,6 +10,7 @@ use tokio::sync::RwLock;
 /// The runtime is shutting down, and the work was not done.
 pub(crate) struct Stopped;
 
+#[derive(Clone)]
 pub(crate) struct AsyncSession {
     session: Arc<Session>,
     /// Each blocking operation holds a read lock, so taking the write lock waits for all of them.

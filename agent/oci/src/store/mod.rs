@@ -5,7 +5,7 @@
 //! images.json            maps references to images; replaced by rename, with fsync
 //! blobs/sha256/<hex>     manifests, configs and layers as received, retained so that peers can
 //!                        fetch them and verify them by the same digest
-//! partial/<hex>          a blob being fetched from a peer; the transfer resumes at its length
+//! partial/<hex>          a blob of an incomplete image; its transfer resumes at its length
 //! layers/<hex>/          an unpacked layer, named by its diff ID and shared between images
 //! */<hex>.pending        marks content that no indexed image is known to reference yet
 //! tmp/                   work in progress; emptied when the store is opened
@@ -17,6 +17,7 @@
 //! containers may still use them.
 
 mod async_session;
+mod documents;
 mod gc;
 mod implied;
 mod index;
@@ -238,7 +239,7 @@ impl Store {
         dirs
     }
 
-    pub(crate) fn root(&self) -> &Path {
+    pub fn root(&self) -> &Path {
         &self.root
     }
 
@@ -261,7 +262,7 @@ impl Store {
         }
     }
 
-    fn budget(&self) -> Result<Budget, StoreError> {
+    pub(crate) fn budget(&self) -> Result<Budget, StoreError> {
         match self.limit_bytes {
             Some(limit) => Ok(Budget::new(limit, &self.root)),
             None => Budget::from_free_space(&self.root)

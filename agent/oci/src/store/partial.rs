@@ -1,5 +1,5 @@
 //! Partially fetched blobs in `partial/`. They survive failures and restarts, so a transfer can
-//! resume from any peer.
+//! resume from any peer or from the registry.
 //!
 //! Their content is trusted only once the digest of the whole blob matches.
 
@@ -134,6 +134,11 @@ impl Store {
         retained.sort();
         let excess = retained.len().saturating_sub(PARTIALS_MAX);
         retained[..excess].iter().try_for_each(|(_, path)| remove_any(path))
+    }
+
+    /// Removes a blob that is corrupt or does not fit.
+    pub(crate) fn discard_partial(&self, blob: &Digest) {
+        let _usually_absent = std::fs::remove_file(self.partial_path(blob));
     }
 
     fn is_claimed(&self, path: &Path) -> bool {

@@ -83,6 +83,9 @@ impl Store {
     /// The blob exists but cannot be opened.
     pub fn open_blob(&self, digest: &Digest) -> Result<Option<(File, u64)>, StoreError> {
         let path = self.path(&Object::Blob(digest.clone()));
+        // Another node may need the manifest that this one has looked up.
+        let is_document = !path.exists() && self.document(digest).is_some();
+        let path = if is_document { self.partial_path(digest) } else { path };
         let file = match File::open(&path) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

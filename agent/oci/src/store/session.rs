@@ -184,11 +184,18 @@ fn image_references(image: &Image, object: &Object) -> bool {
 
 impl Drop for Session {
     fn drop(&mut self) {
+        self.discard();
+    }
+}
+
+impl Session {
+    /// Removes everything that was not committed. Nothing can be staged afterward.
+    pub(crate) fn discard(&self) {
         let claims = std::mem::take(&mut *self.claims.lock());
         for object in &claims {
             self.store.release(object);
         }
-        if let Err(error) = std::fs::remove_dir_all(&self.dir) {
+        if let Err(error) = super::remove_any(&self.dir) {
             let path = self.dir.display();
             tracing::warn!(%path, %error, "failed to remove temporary files; they remain until restart");
         }
@@ -213,10 +220,6 @@ impl BlobWriter {
         budget.record_progress(bytes.len());
         budget.writeback.grew(&self.file, &mut self.submitted, self.size);
         Ok(())
-    }
-
-    pub(crate) fn size(&self) -> u64 {
-        self.size
     }
 
     pub(crate) fn finish(self) -> Staged {

@@ -49,6 +49,9 @@ impl Images {
                 }
             }
         }
+        if let Some((peers, digest)) = self.peers.get().zip(reference.digest()) {
+            peers.fetch_manifests(&self.store, digest, &attempts).await;
+        }
         let pulled = match digests {
             Ok(_) => self.pull(claim, reference, login, progress).await,
             Err(error) => Err(error),

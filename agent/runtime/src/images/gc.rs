@@ -100,6 +100,7 @@ impl Images {
     pub(super) async fn collect(&self, needs_space: &(dyn Fn() -> bool + Sync)) {
         let collect = || {
             let _one_at_a_time = self.collector.running.lock();
+            self.registry.collect_garbage(&self.store, needs_space());
             self.sweep(self.in_use().layers);
             let mut has_removed = false;
             while needs_space() && self.remove_oldest_unused() {

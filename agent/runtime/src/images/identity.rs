@@ -22,7 +22,8 @@ impl Images {
         refresh: bool,
         login: Option<&Login>,
     ) -> Result<ResolvedImage, ImageError> {
-        let resolved = |digest, config: bramble_oci::RunConfig| ResolvedImage {
+        let resolved = |digest, platform, config: bramble_oci::RunConfig| ResolvedImage {
+            platform: Some(platform),
             digest,
             ports: config
                 .exposed_ports
@@ -34,7 +35,7 @@ impl Images {
         };
         let mut reference: ImageReference = name.parse()?;
         if !refresh && let Some(image) = self.local(&reference).await? {
-            return Ok(resolved(image.registry_digest, image.config));
+            return Ok(resolved(image.registry_digest, image.platform, image.config));
         }
         // Unlike a download, this request does not count against pull limits.
         if reference.digest().is_none()
@@ -45,10 +46,15 @@ impl Images {
         if reference.digest().is_some()
             && let Some(image) = self.local(&reference).await?
         {
-            return Ok(resolved(reference.digest().map(ToString::to_string), image.config));
+            return Ok(resolved(
+                reference.digest().map(ToString::to_string),
+                image.platform,
+                image.config,
+            ));
         }
-        let (digest, config) = self.registry.inspect(&self.store, &reference, login).await?;
-        Ok(resolved(Some(digest.to_string()), config))
+        let (digest, platform, config) =
+            self.registry.inspect(&self.store, &reference, login).await?;
+        Ok(resolved(Some(digest.to_string()), platform.to_string(), config))
     }
 
     /// Lists an image that was fetched as `TAG@DIGEST` under its tag, as users expect, if that is free.

@@ -69,7 +69,7 @@ pub enum ImageError {
     Digest(#[from] DigestError),
     #[error(transparent)]
     Import(#[from] ImportError),
-    #[error("{}; {others} (use `bramble image load` to load an image without a registry)", registry.reason())]
+    #[error("{}; {others} ({})", registry.reason(), registry.advice())]
     Unavailable { registry: Box<ImageError>, others: String },
     /// The error from another task's pull that this task was waiting on.
     #[error(transparent)]
@@ -89,6 +89,15 @@ impl ImageError {
         match self.reason() {
             reason if reason.contains(reference) => reason,
             reason => format!("image {reference}: {reason}"),
+        }
+    }
+
+    fn advice(&self) -> &'static str {
+        match self {
+            Self::Pull(PullError::NotFound { reference, .. }) if reference.contains('@') => {
+                "if the registry has dropped this version, `bramble update` changes to the one that its tag has now"
+            }
+            _ => "use `bramble image load` to load an image without a registry",
         }
     }
 
@@ -117,6 +126,7 @@ pub struct ImageOnDisk {
     pub digests: Vec<String>,
     /// `None` for an image from a `docker save` archive.
     pub registry_digest: Option<String>,
+    pub platform: String,
     /// Directory owners and modes, which the overlaid layers do not preserve by themselves.
     pub owners: Vec<DirectoryOwner>,
 }
@@ -186,7 +196,7 @@ impl Images {
     /// `login` takes precedence over the node's credentials; an image already in the cluster needs
     /// neither. With `force_pull` the registry is tried first. If that fails, a local or peer copy
     /// is used with a warning (unlike Docker, which fails), because an app with a loaded image must
-    /// be able to start offline. If the future is dropped, only blobs from other nodes are
+    /// be able to start offline. If the future is dropped, its downloads are
     /// retained. Waits while the clock is too far behind for the registry's certificate.
     ///
     /// # Errors
@@ -425,7 +435,14 @@ impl Images {
             let digests = digests.map(|digest| digest.to_string()).collect();
             let owners = store.directory_owners(&image);
             let registry_digest = identity::registry_digest(&image);
-            Some(ImageOnDisk { layers, config: image.config, digests, registry_digest, owners })
+            Some(ImageOnDisk {
+                layers,
+                config: image.config,
+                digests,
+                registry_digest,
+                platform: image.platform,
+                owners,
+            })
         };
         let found = tokio::task::spawn_blocking(find).await.map_err(|_| ImageError::Stopped)?;
         if let Some(image) = &found {

@@ -5,7 +5,7 @@
 //! from one node at a time. If that node fails, the next node sends only what is still missing.
 
 use super::exchange::{Exchange, Holders};
-use super::source::{PeerOffer, PeerSource, query_image};
+use super::source::{PeerOffer, PeerSource, query_image, query_manifest};
 use super::{ImageError, Progress};
 use bramble_core::model::{NodeId, NodeRole};
 use bramble_net::Links;
@@ -48,6 +48,7 @@ pub(super) struct FetchAttempts {
     /// Whether any node was queried, even if only the leader.
     pub queried: bool,
     pub nodes: BTreeSet<NodeId>,
+    responsive: BTreeSet<NodeId>,
     /// Number of nodes that did not respond.
     unresponsive: usize,
     failures: Vec<String>,
@@ -124,6 +125,28 @@ impl PeerFetcher {
         let untried = self.known_nodes().into_iter().filter(|node| !attempts.nodes.contains(node));
         let untried = Candidates::Fixed(untried.collect());
         self.fetch_from(untried, store, (reference, &[]), attempts, progress).await
+    }
+
+    /// Gets an image's manifests from the nodes that have looked it up, which saves a counted pull.
+    pub(super) async fn fetch_manifests(
+        &self,
+        store: &Store,
+        root: &Digest,
+        attempts: &FetchAttempts,
+    ) {
+        for node in &attempts.responsive {
+            while let Some(digest) = crate::disk_bound::call(|| store.missing_manifest(root))
+                && let Some(bytes) = query_manifest(&self.links, node, &digest).await
+            {
+                let next = crate::disk_bound::call(|| {
+                    store.keep_document(&bytes);
+                    store.missing_manifest(root)
+                });
+                if next == Some(digest) {
+                    break;
+                }
+            }
+        }
     }
 
     /// Counts the nodes with a lower ID that can serve all of an image. The nodes with the lowest IDs
@@ -277,7 +300,10 @@ impl PeerFetcher {
         let mut offers: Vec<PeerOffer> = Vec::new();
         for (node, response) in candidates.iter().zip(responses) {
             match response {
-                Ok(peer_offers) => offers.extend(peer_offers),
+                Ok(offer) => {
+                    attempts.responsive.insert(node.clone());
+                    offers.extend(offer);
+                }
                 Err(error) => {
                     let error: &dyn Error = &error;
                     tracing::debug!(%node, error, "failed to query peer for image");

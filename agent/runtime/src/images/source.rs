@@ -16,6 +16,7 @@ use tokio::time::timeout;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum time to reach a node and get its list of parts.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+const MANIFEST_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, Error)]
 pub(super) enum PeerQueryError {
@@ -57,6 +58,18 @@ pub(super) async fn query_image(
         PeerReply::Failed(reason) => Err(PeerQueryError::Response(reason)),
         PeerReply::Blob { .. } => Err(PeerQueryError::Response("unexpected response type".into())),
     }
+}
+
+pub(super) async fn query_manifest(
+    links: &Links,
+    node: &NodeId,
+    digest: &Digest,
+) -> Option<Vec<u8>> {
+    let query = async {
+        let mut blob = PeerSource { links, node, name: "" }.open(digest, 0).await.ok()?;
+        blob.read_to_end(MANIFEST_BYTES_MAX).await.ok()
+    };
+    timeout(QUERY_TIMEOUT, query).await.ok()?
 }
 
 async fn send_request(

@@ -84,6 +84,9 @@ pub struct ResolvedImage {
     /// The TCP ports that the image exposes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<u16>,
+    /// The platform that the node which looked the image up would run, such as `linux/arm64`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub platform: Option<String>,
     /// Why the image could not be resolved.
     pub error: Option<String>,
 }

@@ -7,15 +7,18 @@ use bramble_core::model::AgentId;
 use bramble_protocol::message::{HELD_IMAGES_MAX, HeldImage};
 use parking_lot::{Mutex, MutexGuard};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum number of holders in one response. The requesting agent tries them in order.
 const HOLDERS_PER_RESPONSE_MAX: usize = 16;
+const LOOKUPS_MAX: usize = 64;
 
 /// Images by agent.
 #[derive(Debug, Default)]
 pub struct ImageLocations {
     by_agent: Mutex<BTreeMap<AgentId, Vec<HeldImage>>>,
+    /// The latest digests that agents have looked up, oldest first. Those agents have the manifests.
+    lookups: Mutex<VecDeque<(String, AgentId)>>,
 }
 
 impl ImageLocations {
@@ -32,6 +35,16 @@ impl ImageLocations {
     /// Forgets an agent's images when its session ends.
     pub fn close(&self, agent_id: &AgentId) {
         self.held().remove(agent_id);
+        self.lookups.lock().retain(|(_, other)| other != agent_id);
+    }
+
+    pub fn record_lookup(&self, digest: &str, agent_id: &AgentId) {
+        let mut lookups = self.lookups.lock();
+        lookups.retain(|(other, _)| other != digest);
+        if lookups.len() == LOOKUPS_MAX {
+            lookups.pop_front();
+        }
+        lookups.push_back((digest.into(), agent_id.clone()));
     }
 
     /// Returns the agents that have an image with this name and one of these digests.
@@ -49,7 +62,7 @@ impl ImageLocations {
     }
 
     /// Returns the other agents that have an image, newest image first. Ties are ordered
-    /// differently for each requesting agent.
+    /// differently for each requesting agent. If none has it, returns the one that has its manifest.
     pub fn of(&self, reference: &str, digest: Option<&str>, requester: &AgentId) -> Vec<AgentId> {
         let is_match = |image: &HeldImage| {
             image.reference == reference
@@ -65,6 +78,13 @@ impl ImageLocations {
                 matching.map(|image| image.created_unix_s).max().map(|at| (at, agent_id))
             })
             .collect();
+        if holders.is_empty() {
+            let lookups = self.lookups.lock();
+            let same = lookups
+                .iter()
+                .filter(|(other, agent_id)| Some(&**other) == digest && agent_id != requester);
+            return same.map(|(_, agent_id)| agent_id.clone()).collect();
+        }
         // Start after the requesting agent to spread the load across the holders.
         let pivot = holders.partition_point(|(_, agent_id)| *agent_id < requester);
         holders.rotate_left(pivot);
