@@ -169,8 +169,11 @@ impl Streams {
                     }
                 }
             }
-            StreamRequest::FetchImage { reference, digests } => {
-                let reply = match self.images.copy_from_peers(&reference, &digests).await {
+            StreamRequest::FetchImage { reference, digests, size_bytes, login } => {
+                let login = login.map(secret_login);
+                let fetch =
+                    self.images.fetch_spare(&reference, &digests, size_bytes, login.as_ref());
+                let reply = match Box::pin(fetch).await {
                     Ok(true) => StreamReply::Ready,
                     Ok(false) => StreamReply::NotFound("no node could supply a usable copy".into()),
                     Err(error) => StreamReply::Failed(error.reason()),

@@ -350,6 +350,12 @@ pub struct HeldImage {
     pub digests: Vec<String>,
     /// When the image was added to the cluster, in Unix seconds.
     pub created_unix_s: u64,
+    /// The unpacked size. Earlier versions do not report it.
+    #[serde(default)]
+    pub size_bytes: u64,
+    /// Whether the agent can run the image, but has no compressed layers to serve.
+    #[serde(default)]
+    pub is_only_unpacked: bool,
 }
 
 /// The tasks assigned to an agent, as a full set or a delta.
@@ -440,7 +446,16 @@ pub enum StreamRequest {
     Usage { app: Option<AppId>, span: Span },
     /// Fetches a loaded image from peers, and replies when the fetch has finished. Older agents do
     /// not support this request.
-    FetchImage { reference: String, digests: Vec<String> },
+    FetchImage {
+        reference: String,
+        /// Empty for an image from a registry, which is used if no node has it for this platform.
+        digests: Vec<String>,
+        /// The unpacked size on another node.
+        #[serde(default)]
+        size_bytes: u64,
+        #[serde(default)]
+        login: Option<(String, Secret)>,
+    },
     /// Only for agents that registered with storage support.
     Volume { id: VolumeId, request: VolumeRequest },
     /// Read a file or a directory in a task's sandbox. The response is one

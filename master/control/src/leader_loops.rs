@@ -56,7 +56,10 @@ impl LeaderLoops {
 
     fn begin(&self, term: &CancellationToken) -> [(&'static str, JoinHandle<()>); 6] {
         let (dispatcher, liveness_stop) = (self.dispatcher.clone(), term.clone());
-        let replication = self.dispatcher.clone().copy_images(term.clone());
+        let (leader, copies_stop) = (self.control.leader(), term.clone());
+        let replication = async move {
+            copies_stop.run_until_cancelled(crate::image_copies::run(&leader)).await;
+        };
         let (authority, keys_stop) = (self.ca.clone(), term.clone());
         let (hub, store) = (self.hub.clone(), self.control.store.clone());
         let (acme, acme_stop) = (self.acme.clone(), term.clone());

@@ -14,6 +14,7 @@ mod debounce;
 pub mod dispatcher;
 pub mod events;
 pub mod frameworks;
+pub mod image_copies;
 pub mod image_updates;
 pub mod key_watchers;
 pub mod kv;

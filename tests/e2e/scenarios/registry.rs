@@ -2,6 +2,7 @@
 
 mod access;
 mod formats;
+mod spares;
 mod updates;
 
 use crate::scenarios::full_disk::Disk;

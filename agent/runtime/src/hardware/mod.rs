@@ -12,6 +12,7 @@ mod vitals;
 pub use alerts::AlertSender;
 pub use claims::{Claims, InUse};
 pub use scan::{Device, DeviceNode};
+pub use vitals::has_room_for;
 
 use bramble_core::model::{Occurrence, OfferedDevice, Pressure, Vitals, WIFI_ATTRIBUTE};
 use std::collections::BTreeMap;

@@ -59,11 +59,22 @@ pub(super) fn read(sysfs: &Sysfs, data: &Path, memory_limits: bool) -> Vitals {
 /// Returns the free space in MiB if the disk is nearly full.
 #[allow(clippy::unnecessary_cast, reason = "the counters are 32 bits wide on 32-bit machines")]
 pub(super) fn disk_left(data: &Path) -> Option<u64> {
-    let disk = nix::sys::statvfs::statvfs(data).ok()?;
-    let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size() as u64);
-    let (available, total) = (bytes(disk.blocks_available() as u64), bytes(disk.blocks() as u64));
+    let (available, total) = disk_space(data)?;
     // Round down to a step, because every change is sent to the leader.
     is_nearly_full(available, total).then(|| available / DISK_STEP * (DISK_STEP / BYTES_PER_MIB))
+}
+
+/// Returns the available and the total bytes of a file system.
+fn disk_space(path: &Path) -> Option<(u64, u64)> {
+    let disk = nix::sys::statvfs::statvfs(path).ok()?;
+    let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size() as u64);
+    Some((bytes(disk.blocks_available() as u64), bytes(disk.blocks() as u64)))
+}
+
+/// Returns whether a file system can take more data without becoming nearly full.
+pub fn has_room_for(path: &Path, bytes: u64) -> bool {
+    disk_space(path)
+        .is_some_and(|(available, total)| !is_nearly_full(available.saturating_sub(bytes), total))
 }
 
 fn is_nearly_full(free_bytes: u64, total_bytes: u64) -> bool {

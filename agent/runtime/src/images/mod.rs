@@ -13,6 +13,7 @@ mod identity;
 mod peer_fetcher;
 mod pulls;
 mod source;
+mod spare;
 
 pub use bramble_oci::{Login, Naming, RunConfig};
 pub use exchange::{Exchange, HolderQuery, Holders, QuerySession};
@@ -71,6 +72,10 @@ pub enum ImageError {
     Import(#[from] ImportError),
     #[error("{}; {others} ({})", registry.reason(), registry.advice())]
     Unavailable { registry: Box<ImageError>, others: String },
+    #[error("the copy would leave the disk nearly full")]
+    NoRoomForSpare,
+    #[error("the image is for {0}")]
+    OtherPlatform(String),
     /// The error from another task's pull that this task was waiting on.
     #[error(transparent)]
     Shared(Arc<ImageError>),
@@ -95,7 +100,7 @@ impl ImageError {
     fn advice(&self) -> &'static str {
         match self {
             Self::Pull(PullError::NotFound { reference, .. }) if reference.contains('@') => {
-                "if the registry has dropped this version, `bramble update` changes to the one that its tag has now"
+                "if the registry has dropped this version, `bramble app update` changes to the one that its tag has now"
             }
             _ => "use `bramble image load` to load an image without a registry",
         }
@@ -305,18 +310,6 @@ impl Images {
         Ok(fetched)
     }
 
-    /// Fetches a loaded image from other nodes, never from a registry. Returns whether one had it.
-    ///
-    /// # Errors
-    /// The reference is invalid, or the store cannot be written.
-    pub async fn copy_from_peers(
-        &self,
-        reference: &str,
-        digests: &[String],
-    ) -> Result<bool, ImageError> {
-        self.refresh_from_peers(&reference.parse()?, digests, &drop::<String>).await
-    }
-
     /// Removes images by name. Returns the names that existed.
     ///
     /// # Errors
@@ -477,19 +470,26 @@ async fn with_heartbeat<T>(
     }
 }
 
-/// Returns the images that other nodes can fetch from this node, newest first.
+/// Returns the images to report to the leader, newest first.
 fn held(store: &Store) -> Vec<HeldImage> {
+    let servable = store.servable_images();
     let to_held_image = |image: Image| HeldImage {
+        is_only_unpacked: !servable.contains(&image),
         digests: [Some(image.digest), image.index_digest]
             .into_iter()
             .flatten()
             .map(|digest| digest.to_string())
             .collect(),
         reference: image.reference,
+        size_bytes: image.size_bytes,
         created_unix_s: image.created_unix_s,
     };
-    let mut images: Vec<HeldImage> =
-        store.servable_images().into_iter().map(to_held_image).collect();
+    let mut images: Vec<HeldImage> = store
+        .images()
+        .into_iter()
+        .filter(|image| image.pulled || servable.contains(image))
+        .map(to_held_image)
+        .collect();
     images.sort_by_key(|image| std::cmp::Reverse(image.created_unix_s));
     images.truncate(HELD_IMAGES_MAX);
     images

@@ -105,6 +105,7 @@ fn progress(view: &DrainView) -> String {
     }
     let mut text = format!("{}: {} left\n", view.host, tasks(view.tasks.len()));
     view.volumes.iter().for_each(|volume| text.push_str(&format!("  moving volume {volume}\n")));
+    view.images.iter().for_each(|image| text.push_str(&format!("  copying image {image}\n")));
     let blocked = view.tasks.iter().filter(|task| !task.goes);
     blocked.for_each(|task| text.push_str(&format!("  {}\n", line(task))));
     text

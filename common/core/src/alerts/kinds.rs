@@ -117,7 +117,8 @@ alert_kinds! {
     BackupFailed: "backup-failed", Cluster, Immediate;
     /// Two scheduled backups in a row are due, because the first has not finished or backups are paused.
     BackupOverdue: "backup-overdue", Cluster, Short;
-    /// Only one node has a loaded image that is in use, and copying it failed.
+    /// An image could not be [copied](../guides/images.md#spare-copies), although no registry has it or a volume's
+    /// replica needs it.
     ImageSingleCopy: "image-single-copy", Cluster, Short;
     /// A [certificate](../guides/http.md#check-certificates) is missing, invalid or about to
     /// expire, or an ACME order failed.

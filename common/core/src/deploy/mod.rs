@@ -21,6 +21,7 @@ mod restart;
 mod review;
 mod scale;
 mod select;
+mod spare_images;
 mod staged;
 mod started;
 mod stuck;
@@ -42,6 +43,10 @@ pub use rebalance::{
 pub use reconcile::{drifted, reconcile, reconcile_drifted};
 pub use review::{next_available, next_deadline, roll_back_overdue};
 pub(crate) use review::{overdue, review};
+pub(crate) use spare_images::needed_images;
+pub use spare_images::{
+    CopyPurpose, Holdings, MissingCopy, last_copies, missing_copies, prefer_holders,
+};
 pub use stuck::{LAUNCH_TIMEOUT_MS, next_stuck, stuck};
 pub use unreachable::{next_unreachable_deadline, unreachable_commands};
 pub use update_watch::conclude_updates;

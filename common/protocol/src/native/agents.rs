@@ -151,6 +151,9 @@ pub struct DrainView {
     /// The volumes that are moving off the agent or are about to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
+    /// The images of which the agent has the last copy, and which are being copied.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub images: Vec<String>,
 }
 
 /// A task that is still on a draining agent, with the reason.

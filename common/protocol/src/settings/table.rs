@@ -154,6 +154,8 @@ settings! {
         UPDATE_GRACE = "update-grace", "10m", Masters, Value("DURATION") => timeout_or_zero -> Duration;
         /// Moves tasks to new and returning nodes.
         REBALANCE = "rebalance", "true", Masters, Negated => switch -> bool;
+        /// Keeps a [spare copy](../guides/images.md#spare-copies) of each app's image on a node that could take the app over.
+        SPARE_IMAGES = "spare-images", "true", Masters, Negated => switch -> bool;
     }
     "Cluster settings" {
         /// How long a node can be [unreachable](../guides/operations.md#unreachable-nodes) before its tasks are

@@ -15,7 +15,17 @@ use bramble_protocol::timestamp;
 use http::StatusCode;
 
 pub(crate) fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    let response = call.api().store.read(|state| view(state, name))?;
+    let mut response = call.api().store.read(|state| view(state, name))?;
+    if let Ok(leader) = call.api().leader()
+        && response.since.is_some()
+        && call.api_override.is_none()
+    {
+        response.images =
+            bramble_master::image_copies::leaving(&leader, &AgentId::new(&*response.agent_id));
+    }
+    if !response.images.is_empty() {
+        response.state = "draining".into();
+    }
     Ok(reply::json(StatusCode::OK, &response))
 }
 
@@ -67,6 +77,7 @@ fn view(state: &State, name: &str) -> Result<DrainView, ApiError> {
     let agent = find(state, name)?;
     let tasks = deploy::remaining_tasks(state, &agent.id);
     Ok(DrainView {
+        images: Vec::new(),
         agent_id: agent.id.to_string(),
         host: agent.name.clone(),
         state: drain_state(state, &agent.id).into(),

@@ -52,7 +52,7 @@ pub struct Control {
 }
 
 impl Control {
-    fn leader(&self) -> Leader {
+    pub(crate) fn leader(&self) -> Leader {
         let Self { store, propose, streams, leader_state, vault, .. } = self.clone();
         Leader { store, propose, streams, leader_state, vault }
     }

@@ -7,6 +7,7 @@ use crate::debounce::Debounce;
 use crate::leader::offers::Pending;
 use crate::store::Subscription;
 use bramble_core::command::{Command, InstancePlacement};
+use bramble_core::deploy::prefer_holders;
 use bramble_core::event::Event;
 use bramble_core::model::{InstanceId, Resources};
 use bramble_core::scheduler::{self, Placement, Policy};
@@ -88,6 +89,9 @@ fn schedule(
         // Use the clock, because a launch delay may end while no entry is applied.
         let now = control.store.now();
         let mut demands = state.demands(now);
+        if !demands.is_empty() && !state.unreachable_since.is_empty() {
+            prefer_holders(state, &control.leader_state.images.holdings(), &mut demands);
+        }
         let mut offers = if demands.is_empty() && !control.frameworks.has_schedulers() {
             Cow::default()
         } else {

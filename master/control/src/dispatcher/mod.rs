@@ -11,7 +11,6 @@ mod certificates;
 mod changes;
 mod gateways;
 mod holders;
-mod image_copies;
 mod inbound;
 mod lease;
 mod liveness;

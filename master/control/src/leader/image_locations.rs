@@ -3,15 +3,23 @@
 //! Like offers, this data is not replicated: it is dropped when a session ends and reported again
 //! in the next session. A stale entry only makes an agent try a node that lacks the image.
 
+use bramble_core::deploy::Holdings;
 use bramble_core::model::AgentId;
 use bramble_protocol::message::{HELD_IMAGES_MAX, HeldImage};
 use parking_lot::{Mutex, MutexGuard};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::Instant;
 
 /// Maximum number of holders in one response. The requesting agent tries them in order.
 const HOLDERS_PER_RESPONSE_MAX: usize = 16;
 const LOOKUPS_MAX: usize = 64;
+/// Delay before retrying an agent that failed to fetch an image.
+pub(crate) const COPY_RETRY_INTERVAL: Duration = Duration::from_secs(5 * 60);
+/// How long an agent may take to report an image that it has fetched.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Images by agent.
 #[derive(Debug, Default)]
@@ -19,6 +27,16 @@ pub struct ImageLocations {
     by_agent: Mutex<BTreeMap<AgentId, Vec<HeldImage>>>,
     /// The latest digests that agents have looked up, oldest first. Those agents have the manifests.
     lookups: Mutex<VecDeque<(String, AgentId)>>,
+    copies: Mutex<BTreeMap<(String, AgentId), CopyAttempt>>,
+    changed: Notify,
+}
+
+/// An agent's attempt to fetch a copy of an image.
+#[derive(Clone, Debug)]
+pub(crate) struct CopyAttempt {
+    /// It is not repeated before this time.
+    until: Instant,
+    pub error: Option<String>,
 }
 
 impl ImageLocations {
@@ -30,6 +48,7 @@ impl ImageLocations {
     pub fn put(&self, agent_id: &AgentId, mut images: Vec<HeldImage>) {
         images.truncate(HELD_IMAGES_MAX);
         self.held().insert(agent_id.clone(), images);
+        self.changed.notify_one();
     }
 
     /// Forgets an agent's images when its session ends.
@@ -47,18 +66,35 @@ impl ImageLocations {
         lookups.push_back((digest.into(), agent_id.clone()));
     }
 
-    /// Returns the agents that have an image with this name and one of these digests.
-    pub fn of_digests(&self, reference: &str, digests: &[String]) -> Vec<AgentId> {
-        let is_match = |image: &HeldImage| {
-            image.reference == reference
-                && image.digests.iter().any(|candidate| digests.contains(candidate))
-        };
-        let locations = self.held();
-        locations
-            .iter()
-            .filter(|(_, images)| images.iter().any(is_match))
-            .map(|(id, _)| id.clone())
-            .collect()
+    pub fn holdings(&self) -> Holdings {
+        let mut holdings = Holdings::default();
+        for (agent_id, images) in &*self.held() {
+            for image in images {
+                holdings.add(agent_id, &image.reference, &image.digests, image.size_bytes);
+            }
+        }
+        holdings
+    }
+
+    /// Returns when a list has been replaced since the last call.
+    pub(crate) async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    pub(crate) fn record_copy(&self, reference: &str, agent_id: &AgentId, error: Option<String>) {
+        let mut copies = self.copies.lock();
+        copies.retain(|_, copy| copy.until > Instant::now());
+        let until =
+            Instant::now() + if error.is_some() { COPY_RETRY_INTERVAL } else { REPORT_TIMEOUT };
+        copies.insert((reference.into(), agent_id.clone()), CopyAttempt { until, error });
+    }
+
+    pub(crate) fn recent_copy(&self, reference: &str, agent_id: &AgentId) -> Option<CopyAttempt> {
+        let copies = self.copies.lock();
+        copies
+            .get(&(reference.into(), agent_id.clone()))
+            .filter(|copy| copy.until > Instant::now())
+            .cloned()
     }
 
     /// Returns the other agents that have an image, newest image first. Ties are ordered
@@ -74,7 +110,8 @@ impl ImageLocations {
             .iter()
             .filter(|(agent_id, _)| *agent_id != requester)
             .filter_map(|(agent_id, images)| {
-                let matching = images.iter().filter(|image| is_match(image));
+                let matching =
+                    images.iter().filter(|image| !image.is_only_unpacked && is_match(image));
                 matching.map(|image| image.created_unix_s).max().map(|at| (at, agent_id))
             })
             .collect();
@@ -102,7 +139,13 @@ mod tests {
     use super::*;
 
     fn image(reference: &str, digest: &str, created_unix_s: u64) -> HeldImage {
-        HeldImage { reference: reference.into(), digests: vec![digest.into()], created_unix_s }
+        HeldImage {
+            reference: reference.into(),
+            digests: vec![digest.into()],
+            created_unix_s,
+            size_bytes: 0,
+            is_only_unpacked: false,
+        }
     }
 
     fn of(

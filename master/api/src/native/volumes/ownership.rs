@@ -91,6 +91,13 @@ pub(crate) async fn take_from(
              {node} --wait`, or give those writes up with `bramble node rm {node} --force`"
         )));
     }
+    if let Err(error) = bramble_master::image_copies::take_from(&call.api().leader()?, &owner).await
+        && !force
+    {
+        return Err(ApiError::Volume(format!(
+            "{node} has the last copy of a loaded image, and {error}. To give it up, add --force"
+        )));
+    }
     for id in store.read(|state| Vec::from_iter(state.volumes.keys().cloned())) {
         // A failover includes the volumes that are mounted together.
         if let Some(change) = store.read(|state| {
