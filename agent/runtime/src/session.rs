@@ -272,9 +272,11 @@ async fn session(
     agent.storage = Some(session_context.streams.volumes.support());
     let opened = connection.0.open_bi().await.map_err(SessionError::Open);
     let (mut send, mut receive) = opened.map_err(classify_error)?;
+    let generation = session_context.reconciling.allocated.borrow().generation;
     let handshake_result = messages::handshake(
         &agent,
         (endpoint.incarnation(), Some(&session_context.gateway)),
+        generation,
         &mut send,
         &mut receive,
     )

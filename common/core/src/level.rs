@@ -101,3 +101,6 @@ pub const MASTER_SETTINGS: Feature = Feature(12);
 /// Compose projects have records, the leader watches image updates, and a service that only awaits its health
 /// does not lock out the next change.
 pub const PROJECTS: Feature = Feature(12);
+/// The state records which data has a backup, and apps wait for it after the loss of a node. Volumes and logs
+/// that went back in time are fenced.
+pub const NODE_LOSS: Feature = Feature(12);

@@ -56,6 +56,9 @@ pub enum ToMaster {
         /// The service table that the agent has, which the leader need not send again.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         table: Option<TableDigest>,
+        /// The generation of the assignments that the agent has.
+        #[serde(default)]
+        generation: u64,
     },
     /// The number of the service table that the gateway is using to route connections.
     #[serde(rename = "Serves")]

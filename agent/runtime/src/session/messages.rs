@@ -35,6 +35,7 @@ const RESYNCS_MAX: usize = 1;
 pub(super) async fn handshake(
     agent: &Agent,
     (incarnation, gateway): (u64, Option<&Gateway>),
+    generation: u64,
     send: &mut (impl AsyncWrite + Unpin),
     receive: &mut (impl AsyncRead + Unpin),
 ) -> Result<(), SessionError> {
@@ -44,6 +45,7 @@ pub(super) async fn handshake(
         services: true,
         serves: gateway.is_some_and(Gateway::routes_services),
         table: gateway.and_then(Gateway::table_digest),
+        generation,
     };
     write_frame(send, &hello).await?;
     let response = tokio::time::timeout(HANDSHAKE_TIMEOUT, read_frame(receive));

@@ -24,8 +24,9 @@ pub async fn run_session(
     mut receive: impl AsyncRead + Unpin,
     welcomed: impl FnOnce(),
 ) -> Result<(), SessionError> {
+    let generation = reconciling.allocated.borrow().generation;
     // The simulation does not distinguish between process incarnations of a node.
-    messages::handshake(agent, (0, None), &mut send, &mut receive).await?;
+    messages::handshake(agent, (0, None), generation, &mut send, &mut receive).await?;
     welcomed();
     reconciling.set_connected(true).await;
     // The simulation has no images.

@@ -24,6 +24,8 @@ pub enum VolumeError {
     Program { program: &'static str, output: String },
     #[error("the data on this node is from epoch {stored}, but the leader assigned {assigned}")]
     OldEpoch { stored: u64, assigned: u64 },
+    #[error("the data on this node went back in time, and a replica has newer data")]
+    Reverted,
     #[error("this node is not the volume's owner")]
     NotOwner,
     #[error("this node does not expect data of the volume from this sender")]

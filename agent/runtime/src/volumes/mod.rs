@@ -16,6 +16,7 @@ mod loop_device;
 mod owner;
 mod programs;
 mod requests;
+mod reversion;
 mod roles;
 mod scrub;
 mod store;

@@ -182,6 +182,7 @@ async fn watch_space(volume: &Volume, early: &Notify) {
         };
         match check.await {
             Ok((free_percent, completeness)) => volume.report(|report| {
+                report.has_subvolumes = completeness.is_err();
                 let almost_full = (free_percent < EARLY_ROUND_FREE_PERCENT).then(|| {
                     "it is almost full; enlarge it with `bramble volume update --size`, or remove \
                      snapshots"
@@ -224,6 +225,13 @@ async fn follow(
         loop {
             let round = *rounds.borrow_and_update();
             if let Some((snapshot, checked_at)) = round {
+                // A replica's disk can go back in time too, which an idle volume would never show.
+                if delivered == Some(snapshot)
+                    && let Ok(Ok(theirs)) = tokio::time::timeout(interval / 2, sender.probe()).await
+                    && !theirs.contains(&snapshot)
+                {
+                    delivered = None;
+                }
                 if delivered != Some(snapshot) {
                     set_replica(volume, replica, |report| report.has_newest = false);
                     if let Err(error) = sender.send_snapshot(snapshot, |_| {}).await {

@@ -5,7 +5,7 @@ use super::disk::copy_tree;
 use super::layout::{self, MODE_PRIVATE, remove_path};
 use super::programs::blocking;
 use super::volume::Volume;
-use super::{VolumeError, owner, verify};
+use super::{VolumeError, owner, reversion, verify};
 use bramble_core::model::{
     FILES_IMAGE_ENTRY, OperationKind, Primary, Snapshot, SnapshotKind, VolumeAssignment,
     VolumeFault, VolumeFormat, VolumeReport, VolumeRole, loop_file_bytes, newest_copy,
@@ -66,6 +66,8 @@ async fn follow_assignments(volume: &Volume) {
                 fault,
                 verifies: true,
                 verified: report.verified,
+                is_reverted: volume.store.is_reverted(),
+                has_subvolumes: report.has_subvolumes,
             };
             if !matches!(assignment.role, VolumeRole::Primary(_)) {
                 report.replicas.clear();
@@ -269,6 +271,7 @@ async fn promote(
     {
         store.update_meta(|meta| meta.completed = Some(operation.id))?;
     }
+    reversion::record_start(volume, primary)?;
     owner::activate_next(volume, assignment.epoch).await?;
     volume.node.layout.mark(&volume.id)?;
     let is_handing_over = primary.operation.as_ref().map(|operation| operation.id);

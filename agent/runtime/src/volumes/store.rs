@@ -8,11 +8,12 @@ use super::disk::{Disk, Space};
 use super::layout::{self, MODE_PRIVATE, MODE_VOLUME, remove_path};
 use super::programs::blocking;
 use bramble_core::model::{
-    BYTES_PER_MIB, GROWN_FILE_BYTES_MIN, Snapshot, SnapshotId, SnapshotKind, StoredVolume, Time,
-    VolumeFormat, newest_scheduled,
+    AgentId, BYTES_PER_MIB, GROWN_FILE_BYTES_MIN, Snapshot, SnapshotId, SnapshotKind, StoredVolume,
+    Time, VolumeFormat, newest_scheduled,
 };
 use bramble_protocol::codec;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -48,6 +49,15 @@ pub(super) struct Meta {
     /// Whether the node has only data that an owner has sent to it.
     #[serde(default)]
     pub only_replicated: bool,
+    /// A snapshot ID that was used, and that may be higher than those on the disk.
+    #[serde(default)]
+    pub last_snapshot: Option<SnapshotId>,
+    /// The replicas that the owner has not reached since it started, with its last snapshot at that time.
+    #[serde(default)]
+    pub uncompared: BTreeMap<AgentId, Option<SnapshotId>>,
+    /// The epoch in which the owner found that its disk had gone back in time.
+    #[serde(default)]
+    pub reverted_in: Option<u64>,
 }
 
 impl Default for Meta {
@@ -61,6 +71,9 @@ impl Default for Meta {
             corrupt: false,
             verified_at: None,
             only_replicated: false,
+            last_snapshot: None,
+            uncompared: BTreeMap::new(),
+            reverted_in: None,
         }
     }
 }
@@ -215,11 +228,26 @@ impl Store {
         newest_scheduled(&self.snapshots())
     }
 
+    /// Returns the highest ID that this node has had.
+    pub fn last_snapshot(&self) -> Option<SnapshotId> {
+        self.snapshots().last().map(|snapshot| snapshot.id).max(self.meta().last_snapshot)
+    }
+
+    pub fn is_reverted(&self) -> bool {
+        let meta = self.meta();
+        meta.reverted_in == Some(meta.epoch)
+    }
+
     /// Names the next snapshot. On btrfs the sequence follows the transaction number, which keeps
     /// growing even if all snapshots are deleted.
     pub fn new_snapshot(&self, epoch: u64, kind: SnapshotKind) -> Snapshot {
         let same_epoch = self.snapshots().into_iter().filter(|snapshot| snapshot.id.epoch == epoch);
-        let last = same_epoch.map(|snapshot| snapshot.id.sequence).max().unwrap_or(0);
+        let recorded = self.meta().last_snapshot.filter(|id| id.epoch == epoch);
+        let last = same_epoch
+            .map(|snapshot| snapshot.id)
+            .chain(recorded)
+            .max()
+            .map_or(0, |id| id.sequence);
         let generation = self.is_btrfs().then(|| self.disk.generation(&self.mount_point)).flatten();
         let sequence = generation.unwrap_or(0).max(last) + 1;
         Snapshot { id: SnapshotId { epoch, sequence }, taken_at: wall_clock(), kind }
@@ -256,6 +284,11 @@ impl Store {
     /// Deletes a snapshot or temporary data, if it exists.
     pub async fn delete(&self, path: &Path) -> Result<(), VolumeError> {
         if path.starts_with(&self.mount_point) {
+            if let Some(newest) = self.newest().filter(|newest| self.path_of(newest) == path) {
+                self.update_meta(|meta| {
+                    meta.last_snapshot = meta.last_snapshot.max(Some(newest.id))
+                })?;
+            }
             return self.disk.delete_subvolume(path).await;
         }
         // A partly deleted directory must not keep its name.

@@ -50,7 +50,9 @@ impl<'a> Sender<'a> {
         let request = TransferRequest { id: self.volume.id.clone(), epoch: self.epoch };
         unless_stalled(write_frame(&mut send, &PeerRequest::Volume(request))).await?;
         let offer: TransferOffer = expect_frame(&mut *receive).await?;
-        Ok(((send, receive), offer.map_err(VolumeError::Remote)?))
+        let theirs = offer.map_err(VolumeError::Remote)?;
+        super::reversion::compare(self.volume, self.epoch, (self.to, &theirs))?;
+        Ok(((send, receive), theirs))
     }
 
     /// Checks that the receiver accepts data, and returns its snapshots.

@@ -38,6 +38,8 @@ pub(super) struct Volume {
     pub is_undersized: AtomicBool,
     /// How many consecutive attempts to apply the role have found no valid file system.
     pub failed_mounts: AtomicU32,
+    /// See [`super::reversion::record_start`].
+    pub has_recorded_start: AtomicBool,
     /// Makes the worker apply the role again.
     pub reapply: Notify,
     pub last_round: Mutex<Option<LastRound>>,
@@ -90,6 +92,7 @@ impl Volume {
             growth_lock: <_>::default(),
             is_undersized: AtomicBool::default(),
             failed_mounts: AtomicU32::default(),
+            has_recorded_start: AtomicBool::default(),
             reapply: Notify::new(),
             last_round: Mutex::default(),
             current_at: Mutex::default(),
@@ -174,7 +177,7 @@ impl Volume {
 
     /// Returns the fault of a copy whose role is applied.
     pub fn fault(&self) -> Option<VolumeFault> {
-        if self.store.is_read_only() {
+        if self.store.is_read_only() || self.store.is_reverted() {
             Some(VolumeFault::Unusable)
         } else {
             self.store.meta().corrupt.then_some(VolumeFault::Corrupt)

@@ -112,6 +112,11 @@ impl VolumeFacts<'_> {
         let owner =
             volume.node.as_ref().filter(|_| volume.provisioned && volume.replication.is_some())?;
         let (name, host) = (&volume.name, state.agent_name(owner));
+        if volume.is_reverted {
+            return Some(AlertSubject::Volume(name.clone()).alert(Kind::VolumeUnavailable,
+format!("its data on {host} went back in time, as after restoring a disk image. Its apps are stopped"),
+format!("continue with the newer copy: `bramble volume failover {name}`. To discard that copy instead, add --node {host}")));
+        }
         let (cause, force) = if volume.silent_owner(state, reports, id).is_some() {
             (format!("its owner {host} is unreachable"), " --force")
         } else {

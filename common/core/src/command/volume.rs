@@ -71,6 +71,11 @@ pub enum VolumeChange {
     Evacuate {
         agent_id: AgentId,
     },
+    /// Ends the tasks of a volume whose owner went back in time. Requires [`crate::level::NODE_LOSS`].
+    FenceReverted {
+        id: VolumeId,
+        epoch: u64,
+    },
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -368,6 +368,7 @@ impl VolumeConflict {
             Self::Writer { volume, app } => {
                 format!("{app} is stopping, and still writes to volume {volume}")
             }
+            Self::Reverted { volume } => format!("volume {volume} went back in time"),
             Self::NoBtrfs { reason } => format!("replicated volumes are unavailable: {reason}"),
             Self::NoSpace { need_bytes, free_bytes } => {
                 let resource = "disk for volumes";

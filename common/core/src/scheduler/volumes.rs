@@ -147,6 +147,9 @@ impl<'a> VolumeNeeds<'a> {
 
 fn busy(volumes: &[&VolumeRecord]) -> Option<VolumeConflict> {
     volumes.iter().find_map(|volume| {
+        if volume.is_reverted {
+            return Some(VolumeConflict::Reverted { volume: volume.name.clone() });
+        }
         let stopping = volume.operation.as_ref().filter(|operation| operation.stops_tasks);
         let operation = if volume.awaits_restore { "restore" } else { stopping?.kind.name() };
         Some(VolumeConflict::Busy { volume: volume.name.clone(), operation })

@@ -117,6 +117,7 @@ fn change_owner(state: &mut State, id: &VolumeId, to: &AgentId, previous: Replic
     }
     volume.replicas.remove(to);
     volume.epoch += 1;
+    volume.is_reverted = false;
     volume.provisioned = true;
     compat::follow_owner(state, id, to);
 }

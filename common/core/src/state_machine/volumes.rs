@@ -44,6 +44,13 @@ pub(super) fn change(state: &mut State, change: &VolumeChange) -> Outcome {
         VolumeChange::Adopt { id, epoch, found } => {
             return volume_owners::adopt(state, id, *epoch, found);
         }
+        VolumeChange::FenceReverted { id, epoch } => {
+            if state.existing_volume(id)?.epoch != *epoch {
+                return Err(VolumeRejection::Outdated);
+            }
+            state.volumes.update(id, |volume| volume.is_reverted = true);
+            return Ok(volume_owners::evict(state, id, "its volume went back in time"));
+        }
         VolumeChange::Evacuate { agent_id } => {
             state.draining.entry(agent_id.clone()).and_modify(|drain| drain.moves_volumes = true);
         }

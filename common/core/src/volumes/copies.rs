@@ -25,6 +25,7 @@ impl VolumeCopy<'_> {
     /// Returns a replica that is not connected, but has newer data according to the state.
     pub fn better_absent_replica<'a>(
         &self,
+        state: &State,
         id: &VolumeId,
         volume: &'a VolumeRecord,
         reports: &VolumeReports,
@@ -35,6 +36,9 @@ impl VolumeCopy<'_> {
             _ => 0,
         };
         let absent = volume.replicas.keys().filter(|node| report_of(reports, node, id).is_none());
+        // A node with a new identity holds the very copy that its old entry lists.
+        let absent =
+            absent.filter(|node| state.agent_name(node) != state.agent_name(self.agent_id));
         absent.max_by_key(|node| rank(node)).filter(|node| rank(node) > rank(self.agent_id))
     }
 

@@ -190,6 +190,11 @@ pub fn reconcile(
         if has_data && !volume.provisioned {
             changes.push(VolumeChange::Provisioned { id: id.clone() });
         }
+        let is_reverted =
+            volume.owner_report(seen.reports, id).is_some_and(|report| report.is_reverted);
+        if is_reverted && !volume.is_reverted && state.supports(crate::level::NODE_LOSS) {
+            changes.push(VolumeChange::FenceReverted { id: id.clone(), epoch: volume.epoch });
+        }
         changes.extend(replicas::state_changes(id, volume, seen.reports));
         if let Some(operation) =
             volume.operation.as_ref().filter(|operation| operations.insert(operation.id))

@@ -1,7 +1,7 @@
 //! The leader's decisions about users' requests for volumes.
 
 use super::{copies, fault_of, report_of, substitutes};
-use crate::command::VolumeChange;
+use crate::command::{FoundVolume, VolumeChange};
 use crate::model::{
     AgentId, BYTES_PER_MIB, GROWN_FILE_BYTES_MIN, OperationKind, SnapshotId, State, VolumeId,
     VolumeOperation, VolumeRecord, VolumeReports, loop_file_bytes,
@@ -18,6 +18,13 @@ pub fn manual_failover(
     node: Option<&AgentId>,
     force: bool,
 ) -> Result<VolumeChange, String> {
+    // The user chooses the older data, for example because the newer copy is gone.
+    if let Some(owner) = node.filter(|_| volume.is_reverted && volume.node.as_ref() == node)
+        && let Some(data) = report_of(reports, owner, id).and_then(|report| report.data)
+    {
+        let found = FoundVolume { agent_id: owner.clone(), data };
+        return Ok(VolumeChange::Adopt { id: id.clone(), epoch: volume.epoch, found });
+    }
     let all = match node {
         Some(_) => copies(reports, id, volume.node.as_ref()),
         None => substitutes(reports, id, volume),
@@ -34,7 +41,8 @@ pub fn manual_failover(
             "the only copy, on {host}, is corrupt. To use it anyway, add --node {host}"
         ));
     }
-    if let Some(absent) = copy.better_absent_replica(id, volume, reports).filter(|_| node.is_none())
+    if let Some(absent) =
+        copy.better_absent_replica(state, id, volume, reports).filter(|_| node.is_none())
     {
         let absent = state.agent_name(absent);
         return Err(format!(
@@ -90,7 +98,7 @@ pub fn promotion_before_removal(
     let volume = state.volumes.get(id).filter(|volume| volume.node.as_ref() == Some(node))?;
     let copy = *substitutes(reports, id, volume).first()?;
     // The removal itself then promotes that replica.
-    if copy.better_absent_replica(id, volume, reports).is_some() {
+    if copy.better_absent_replica(state, id, volume, reports).is_some() {
         return None;
     }
     // The old data of a plain volume on another node is no substitute for that on this one.

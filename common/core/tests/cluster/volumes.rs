@@ -194,7 +194,10 @@ fn an_old_copy_does_not_outrank_a_replica_that_is_rebooting() {
     let (id, volume) = (id(&cluster), record(&cluster));
     let reports = [(AgentId::new("n3"), [(id.clone(), report(None))].into())].into();
     let [copy] = bramble_core::volumes::copies(&reports, &id, None)[..] else { panic!("one copy") };
-    assert_eq!(copy.better_absent_replica(&id, volume, &reports), Some(&AgentId::new("n2")));
+    assert_eq!(
+        copy.better_absent_replica(&cluster.state, &id, volume, &reports),
+        Some(&AgentId::new("n2"))
+    );
 }
 
 #[test]

@@ -53,6 +53,11 @@ pub(crate) async fn change(
     one(call, name)
 }
 
+/// Like [`find`], but a name that a reinstalled node shares with its old entry means the one that is reachable.
+pub(super) fn find_current<'a>(state: &'a State, name: &str) -> Result<&'a Agent, ApiError> {
+    state.agent_named(name).map_or_else(|| find(state, name), Ok)
+}
+
 /// Finds an agent by id, name or unique id prefix.
 pub(super) fn find<'a>(state: &'a State, name: &str) -> Result<&'a Agent, ApiError> {
     if let Some(agent) = state.agents.get(&AgentId::new(name)) {

@@ -9,6 +9,7 @@ use super::network::{Network, PeerLink};
 use super::proposer::Proposer;
 use super::raft_config;
 use super::rejoin::WatchedLink;
+use super::reversion::ReversionGuard;
 use super::space::DiskSpace;
 use super::state_machine::StateMachine;
 use super::stores::Stores;
@@ -35,6 +36,7 @@ pub(super) struct Voter {
     pub store: Arc<Store>,
     pub state_machine: StateMachine,
     pub peers: Arc<dyn PeerLink>,
+    pub reversion: Arc<ReversionGuard>,
     pub election: Arc<ElectionState>,
     /// The vote under which this master must not act as the leader, because it has no quorum or its
     /// disk is stuck.
@@ -73,7 +75,9 @@ impl Engine {
         let log = LogStore::for_raft(disk.clone(), election.clone(), snapshots.clone());
         let appended_bytes = log.appended_bytes();
         disk.watermark().vote.inspect(|vote| _ = election.observe(*vote));
-        let peers = Arc::new(WatchedLink::new(peers));
+        let (reversion, last) =
+            (Arc::new(ReversionGuard::new(peers, failure.clone())), disk.watermark().last);
+        let peers = Arc::new(WatchedLink::new(reversion.clone()));
         let network = Network::new(peers.clone());
         let (stopping, announced_commit) = (network.stopping(), network.announced_commit());
         let raft_config = raft_config::config(config.snapshot_every);
@@ -95,10 +99,16 @@ impl Engine {
             store,
             state_machine,
             peers: peers.clone(),
+            reversion,
             election,
             suspended: watch::Sender::default(),
             announced_commit,
         });
+        // After `restore` or `recover`, the membership is from a snapshot beyond the log.
+        match last.filter(|_| is_sole_voter && last > *membership.log_id()) {
+            Some(last) => voter.reversion.enable(&voter, last.index),
+            None => voter.reversion.disable(),
+        }
         let (proposer, batcher) =
             Proposer::new(&voter, config.node.clone(), leadership.subscribe());
         let supervisor = Supervisor {

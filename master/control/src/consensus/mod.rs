@@ -38,6 +38,7 @@ mod read_gate;
 mod record;
 mod rejoin;
 mod requests;
+mod reversion;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 mod snapshot;

@@ -40,6 +40,8 @@ pub enum RaftRequest {
     Readmit(LogId),
     /// Asks the master to write to its disk. Requires `level::DISK_CHECKS`.
     CheckDisk,
+    /// Asks for the last applied entry. Requires `level::NODE_LOSS`.
+    Position,
 }
 
 /// Part of a snapshot that is being sent.
@@ -69,6 +71,7 @@ pub enum RaftReply {
     LogLost,
     Readmitted,
     DiskWorks,
+    Applied(u64),
 }
 
 /// Why a request to a peer failed.

@@ -9,6 +9,7 @@ use super::Consensus;
 use super::engine::Voter;
 use super::heartbeat::Response;
 use super::quorum;
+use super::reversion::Witness;
 use super::types::Vote;
 use crate::proof::{ReadError, ReadFuture, ReadGate};
 use openraft::ServerState;
@@ -47,6 +48,22 @@ impl HeartbeatRounds {
 }
 
 impl ReadGate for Consensus {
+    fn check_generation<'a>(
+        &'a self,
+        agent: &'a bramble_core::model::NodeId,
+        generation: u64,
+    ) -> ReadFuture<'a> {
+        Box::pin(async move {
+            let voter = self.voter().ok_or(ReadError::NotLeader)?;
+            // This node's agent shares the disk, and a new identity may have kept its ledger.
+            let is_evidence = *agent != self.node
+                && voter.store.read(|state| state.agents.contains_key(&agent.agent()));
+            let index = if is_evidence { generation } else { 0 };
+            let is_known = voter.reversion.compare(Witness::Agent(agent.clone()), index).await;
+            is_known.then_some(()).ok_or(ReadError::NotLeader)
+        })
+    }
+
     fn read_barrier(&self) -> ReadFuture<'_> {
         Box::pin(async move {
             let Some(voter) = self.voter() else { return Err(ReadError::NotLeader) };
@@ -91,7 +108,7 @@ impl Consensus {
 
 impl Voter {
     /// Returns whether this leader is the only voter. No other master can become the leader then.
-    fn is_only_voter(&self) -> bool {
+    pub(super) fn is_only_voter(&self) -> bool {
         let metrics = self.raft.metrics();
         let current = metrics.borrow();
         current.state == ServerState::Leader && current.membership_config.voter_ids().eq([self.id])

@@ -29,6 +29,7 @@ pub(super) async fn intercept(disk: &Arc<Disk>, request: &RaftRequest) -> Option
     let watermark = disk.watermark();
     let term = match request {
         RaftRequest::Readmit(removal) => return Some(readmitted(disk, *removal).await),
+        RaftRequest::Position => return None,
         _ if watermark.lost.is_some() => return Some(RaftReply::LogLost),
         RaftRequest::Vote(_) | RaftRequest::PreVote(_) | RaftRequest::CheckDisk => {
             return watermark.is_recovering().then_some(RaftReply::Stopped(Fatal::Stopped));

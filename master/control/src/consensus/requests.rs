@@ -22,6 +22,9 @@ impl Voter {
             }
             RaftRequest::Snapshot(chunk) => self.receive_snapshot(chunk).await,
             RaftRequest::PreVote(candidate_last) => self.pre_vote(candidate_last),
+            RaftRequest::Position => {
+                RaftReply::Applied(self.store.read(|state| state.applied_index))
+            }
             RaftRequest::Readmit(_) => RaftReply::Readmitted,
             RaftRequest::CheckDisk if self.disk.is_writing() => DECLINED,
             RaftRequest::CheckDisk => {
@@ -32,6 +35,7 @@ impl Voter {
 
     /// Restarts the election timeout if `vote` is the current leader's. Returns the highest vote.
     fn observe_leader(&self, vote: Vote) -> Vote {
+        self.reversion.disable();
         let highest = self.election.observe(vote);
         if highest == vote {
             self.election.record_activity();

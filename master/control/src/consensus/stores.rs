@@ -33,19 +33,24 @@ pub(super) fn open(config: &ConsensusConfig, apply: Apply) -> Result<Stores, Con
     let Some(path) = &config.watermark else { return open_verified(config, apply, None) };
     let opened = config.space().reserve.create(|| WatermarkFile::open::<Watermark>(path));
     let (mut file, stored) = opened.map_err(io_error(path))?;
+    let mut mark_lost = |reason| {
+        let watermark = Watermark { lost: reason, ..Watermark::default() };
+        // Only the most recent damaged log is retained.
+        let _absent = std::fs::remove_dir_all(config.dir.join(DAMAGED_DIR));
+        // Write both slots, because this is the only record that the log was lost.
+        let marked = file.write(&watermark).and_then(|()| file.write(&watermark));
+        marked.and_then(|()| file.sync()).map(|()| watermark).map_err(io_error(path))
+    };
     let stores = match stored {
+        // The log was still in use when the master found that it had gone back in time.
+        Some(Watermark { lost: reason @ Some(_), last: Some(_), .. }) => {
+            start_empty(config, apply, mark_lost(reason)?)?
+        }
         Some(watermark @ Watermark { lost: Some(_), .. }) => start_empty(config, apply, watermark)?,
         stored => match open_or_rebuild(config, apply, stored) {
             Err(error) if error.is_damage() => {
                 let cause = std::iter::successors(Some(&error as &dyn Error), |&e| e.source());
-                let reason = cause.last().map(ToString::to_string);
-                let watermark = Watermark { lost: reason, ..Watermark::default() };
-                // Only the most recent damaged log is retained.
-                let _absent = std::fs::remove_dir_all(config.dir.join(DAMAGED_DIR));
-                // Write both slots, because this is the only record that the log was lost.
-                let marked = file.write(&watermark).and_then(|()| file.write(&watermark));
-                marked.and_then(|()| file.sync()).map_err(io_error(path))?;
-                start_empty(config, apply, watermark)?
+                start_empty(config, apply, mark_lost(cause.last().map(ToString::to_string))?)?
             }
             stores => stores?,
         },

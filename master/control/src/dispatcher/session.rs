@@ -44,7 +44,8 @@ pub(super) async fn open<S, R: AsyncRead + Unpin>(
 ) -> Result<Opened<S, R>, DispatchError> {
     let handshake = async {
         let (send, mut receive) = accepted.await?;
-        let (agent, incarnation, gateway, table) = hello(agent_id, &mut receive).await?;
+        let (agent, incarnation, gateway, table) =
+            hello(dispatcher, agent_id, &mut receive).await?;
         Ok::<_, DispatchError>((Opened { send, receive, agent, gateway, table }, incarnation))
     };
     let (opened, incarnation) = tokio::time::timeout(HELLO_TIMEOUT, handshake)
@@ -122,11 +123,13 @@ fn issuer(dispatcher: &Dispatcher, agent_link: &AgentLink) -> Vec<u8> {
 }
 
 async fn hello(
+    dispatcher: &Dispatcher,
     agent_id: &AgentId,
     receive: &mut (impl AsyncRead + Unpin),
 ) -> Result<(Agent, u64, GatewayKind, Option<TableDigest>), DispatchError> {
     let message = frame::read_frame(receive).await?;
-    let Some(ToMaster::Hello { agent, incarnation, services, serves, table }) = message else {
+    let Some(ToMaster::Hello { agent, incarnation, services, serves, table, generation }) = message
+    else {
         return Err(DispatchError::NoHello);
     };
     let gateway = match (services, serves) {
@@ -138,5 +141,11 @@ async fn hello(
         let node = NodeId::new(agent_id.as_str());
         return Err(DispatchError::WrongAgent { node, agent: agent.id });
     }
+    let node = NodeId::new(agent_id.as_str());
+    dispatcher
+        .gate
+        .check_generation(&node, generation)
+        .await
+        .map_err(|_| crate::propose::ProposeError::NotLeader)?;
     Ok((agent, incarnation, gateway, table))
 }

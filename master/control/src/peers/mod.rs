@@ -97,6 +97,7 @@ impl PeerLink for Peers {
                 RaftRequest::PreVote(_) => "pre-vote",
                 RaftRequest::Readmit(_) => "readmission",
                 RaftRequest::CheckDisk => "disk check",
+                RaftRequest::Position => "position",
             };
             match self.request(peer, &PeerRequest::Raft(request)).await {
                 Ok(PeerReply::Raft(reply)) => Ok::<RaftReply, _>(reply),

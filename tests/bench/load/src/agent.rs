@@ -98,7 +98,14 @@ impl SimulatedAgent {
     pub fn hello(&self, incarnation: u64) -> ToMaster {
         let (services, serves) = (self.has_gateway, self.has_gateway);
         let table = self.table.digest();
-        ToMaster::Hello { agent: self.record.clone(), incarnation, services, serves, table }
+        ToMaster::Hello {
+            agent: self.record.clone(),
+            incarnation,
+            services,
+            serves,
+            table,
+            generation: 0,
+        }
     }
 
     pub fn disconnect(&mut self) {

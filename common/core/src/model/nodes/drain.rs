@@ -60,6 +60,10 @@ pub enum VolumeConflict {
         volume: String,
         app: AppId,
     },
+    /// The owner has older data than a replica.
+    Reverted {
+        volume: String,
+    },
     NoBtrfs {
         reason: String,
     },

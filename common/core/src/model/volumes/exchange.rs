@@ -76,6 +76,12 @@ pub struct VolumeReport {
     /// The last move for which the node has read its whole copy. `fault` has the result.
     #[serde(default)]
     pub verified: Option<u64>,
+    /// Whether a replica has a snapshot of this epoch that the owner does not remember taking.
+    #[serde(default)]
+    pub is_reverted: bool,
+    /// Whether the live data has subvolumes, which snapshots leave out.
+    #[serde(default)]
+    pub has_subvolumes: bool,
 }
 
 /// Why a node's copy cannot be trusted.

@@ -60,10 +60,13 @@ pub struct VolumeRecord {
     /// The operation ID of the last move that succeeded.
     #[serde(default)]
     pub last_move: Option<u64>,
-    /// The record came from a backup, and no task starts until the data has been imported.
+    /// The data is only in a backup, and no task starts until it has been imported.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_restore: bool,
-    /// When the last complete scheduled backup with this volume began.
+    /// The owner's disk went back in time, and no task starts until the volume has failed over.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_reverted: bool,
+    /// When the last scheduled backup with this volume began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backed_up_at: Option<Time>,
     /// Set once the volume's instance has been removed. Unless it is named, the volume then expires.
@@ -227,6 +230,7 @@ impl VolumeRecord {
             failure: None,
             last_move: None,
             awaits_restore: false,
+            is_reverted: false,
             backed_up_at: None,
             retention: None,
         }
@@ -283,6 +287,7 @@ impl VolumeRecord {
     pub(crate) fn reset(&mut self) {
         (self.node, self.provisioned, self.operation, self.failure) = (None, false, None, None);
         self.replicas.clear();
+        self.is_reverted = false;
         self.retention = None;
         if self.replication.is_some() {
             self.format = VolumeFormat::Btrfs;
@@ -332,6 +337,11 @@ impl State {
     /// Returns an agent's name, or its id if the agent is unknown.
     pub fn agent_name(&self, agent_id: &AgentId) -> String {
         self.agents.get(agent_id).map_or_else(|| agent_id.to_string(), |agent| agent.name.clone())
+    }
+
+    /// Returns the agent with a name. A reinstalled node leaves its old entry behind, so a reachable one comes first.
+    pub fn agent_named(&self, name: &str) -> Option<&crate::model::Agent> {
+        self.agents.values().filter(|agent| agent.name == name).max_by_key(|agent| agent.reachable)
     }
 
     /// Whether an agent may extend the leases of its tasks.

@@ -59,7 +59,8 @@ pub(crate) async fn fail_over(
     let (action, (id, volume)): (VolumeAction, _) =
         (parse(call, body).await?, find_to_change(call, name)?);
     let change = call.api().store.read(|state| {
-        let node = action.node.as_deref().map(|node| agents::find(state, node)).transpose()?;
+        let node =
+            action.node.as_deref().map(|node| agents::find_current(state, node)).transpose()?;
         let (book, node) = (&call.api().leader_state.volumes, node.map(|node| &node.id));
         book.read(|reports| manual_failover(state, reports, (&id, &volume), node, action.force))
             .map_err(ApiError::Volume)

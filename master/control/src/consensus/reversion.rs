@@ -1,0 +1,113 @@
+//! Detects that the log of the only voter went back in time (docs/internals/membership.md).
+//!
+//! Every entry comes from that voter. A node to which this process has sent nothing therefore cannot have an
+//! entry beyond the end that the log had at startup.
+
+use super::engine::Voter;
+use super::network::{PeerError, PeerFuture, PeerLink, RaftReply, RaftRequest};
+use bramble_core::level;
+use bramble_core::model::NodeId;
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use tokio::sync::watch;
+
+/// A node's master and its agent learn of entries separately.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Witness {
+    Master(NodeId),
+    Agent(NodeId),
+}
+
+#[derive(Clone)]
+enum Mode {
+    Starting,
+    Off,
+    On { voter: Weak<Voter>, last_index: u64 },
+}
+
+/// A link that asks each master for its position before it sends anything else.
+pub(super) struct ReversionGuard {
+    link: Arc<dyn PeerLink>,
+    mode: watch::Sender<Mode>,
+    compared: Mutex<BTreeSet<Witness>>,
+    failure: watch::Sender<Option<String>>,
+}
+
+impl ReversionGuard {
+    pub fn new(link: Arc<dyn PeerLink>, failure: watch::Sender<Option<String>>) -> Self {
+        Self { link, mode: watch::Sender::new(Mode::Starting), compared: Mutex::default(), failure }
+    }
+
+    pub fn enable(&self, voter: &Arc<Voter>, last_index: u64) {
+        self.mode.send_replace(Mode::On { voter: Arc::downgrade(voter), last_index });
+    }
+
+    /// Ends the checks, because entries can come from another master.
+    pub fn disable(&self) {
+        self.mode.send_replace(Mode::Off);
+    }
+
+    /// Returns the voter and the end of its log at startup, if `witness` has to be compared with it.
+    async fn pending(&self, witness: &Witness) -> Option<(Arc<Voter>, u64)> {
+        let mut modes = self.mode.subscribe();
+        let mode = modes.wait_for(|mode| !matches!(mode, Mode::Starting)).await.ok()?.clone();
+        let Mode::On { voter, last_index } = mode else { return None };
+        let is_compared = self.compared.lock().contains(witness);
+        Some((voter.upgrade().filter(|voter| !is_compared && voter.is_only_voter())?, last_index))
+    }
+
+    /// Returns whether the log accounts for the entry `index` that a node has. If not, marks the log as lost.
+    pub async fn compare(&self, witness: Witness, index: u64) -> bool {
+        let pending = self.pending(&witness).await;
+        let Some((voter, last_index)) = pending.filter(|(_, last_index)| index > *last_index)
+        else {
+            self.compared.lock().insert(witness);
+            return true;
+        };
+        let (Witness::Master(node) | Witness::Agent(node)) = witness;
+        let name = voter
+            .store
+            .read(|state| Some(state.nodes.get(&node)?.name.clone()))
+            .unwrap_or(node.to_string());
+        let reason = format!(
+            "it went back in time, as after restoring a disk image: it ends at entry {last_index}, but {name} has \
+             entry {index}. If there is one other master, `bramble recover` there continues with the newer state"
+        );
+        voter.disk.mark(|watermark| watermark.lost = Some(reason.clone()));
+        // If this fails, the next process makes the same comparison.
+        let _ = voter.disk.sync().await;
+        self.failure.send_replace(Some(format!("the Raft log is set aside, because {reason}")));
+        false
+    }
+
+    async fn check_master(&self, peer: &NodeId) -> Result<(), PeerError> {
+        let (witness, declined) =
+            (Witness::Master(peer.clone()), || PeerError::Declined(peer.clone()));
+        let Some((voter, last_index)) = self.pending(&witness).await else { return Ok(()) };
+        // The feature level is known once the log has been replayed.
+        let (mut metrics, store) = (voter.raft.metrics(), voter.store.clone());
+        drop(voter);
+        let replayed = metrics
+            .wait_for(|metrics| metrics.last_applied.is_some_and(|id| id.index >= last_index));
+        replayed.await.map(drop).map_err(|_| declined())?;
+        let mut index = 0;
+        if store.read(|state| state.supports(level::NODE_LOSS)) {
+            let RaftReply::Applied(applied) = self.link.call(peer, RaftRequest::Position).await?
+            else {
+                return Err(declined());
+            };
+            index = applied;
+        }
+        self.compare(witness, index).await.then_some(()).ok_or_else(declined)
+    }
+}
+
+impl PeerLink for ReversionGuard {
+    fn call<'a>(&'a self, peer: &'a NodeId, request: RaftRequest) -> PeerFuture<'a> {
+        Box::pin(async move {
+            self.check_master(peer).await?;
+            self.link.call(peer, request).await
+        })
+    }
+}
