@@ -43,7 +43,7 @@ prepare() {
 }
 
 prepare_full_tier() {
-    prepare test-full "" python dcos shpkpr chronos etcd openapi page npm compose mesos docker-py docker-cli traefik seaweedfs
+    prepare test-full "" python dcos shpkpr chronos etcd openapi page npm compose mesos docker-py docker-cli traefik seaweedfs restic
     tests/bench/install-docker.sh target/conformance/docker || true
 }
 

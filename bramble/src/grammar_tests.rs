@@ -177,6 +177,8 @@ fn is_placeholder(text: &str) -> bool {
 
 /// A mention may omit required arguments and use placeholders, but all that it names must exist.
 fn check_mention(root: &mut Command, line: &str, allows_old_spelling: bool) -> Result<(), String> {
+    // This placeholder stands for `DataItem::flag`, which is an option with its value.
+    let line = line.replace("restore {flag}", "restore --volume NAME ");
     let command =
         line.split(['|', ';', '&', '<', '>', ')']).next().unwrap().replace(['[', ']'], "");
     let command = command.trim_end_matches('\\');

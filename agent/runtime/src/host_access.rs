@@ -1,7 +1,7 @@
 //! What tasks may use of this host: the permissions from the node's configuration or else from the cluster,
 //! and the project paths that root has bound on this node.
 
-use bramble_core::model::{AppId, NodeSettings, Permission};
+use bramble_core::model::{AppId, NodeSettings, PathGrant, Permission};
 use bramble_protocol::native::{BindRequest, BoundPath};
 use bramble_storage::write_private;
 use parking_lot::Mutex;
@@ -114,9 +114,56 @@ impl HostAccess {
         })
     }
 
-    /// Returns whether backups and restores may use a path.
+    /// Returns whether backups may read a path.
     pub(crate) fn may_copy(&self, path: &str) -> bool {
         self.permitted(path, |_, _| true).is_some()
+    }
+
+    /// Returns whether a restore may replace a path. `was_bound` says that root had bound it when it was saved. An
+    /// administrator could allow all host volumes instead, so only the node's own setting rules that out.
+    pub(crate) fn may_restore(&self, path: &str, was_bound: bool) -> bool {
+        if self.own.allow_host_volumes == Some(false) {
+            return self.permitted(path, |_, bind| bind.writable).is_some();
+        }
+        // A bound path that is not permitted has been redirected by a symlink.
+        self.may_copy(path)
+            || (was_bound && self.grants_below(path).iter().all(|grant| grant.path != path))
+    }
+
+    pub(crate) fn is_forbidden_here(&self) -> bool {
+        self.own.allow_host_volumes == Some(false)
+    }
+
+    pub(crate) fn grants_below(&self, parent: &str) -> Vec<PathGrant> {
+        let grants = self.grants.lock();
+        let all = grants.binds.iter().flat_map(|(group, binds)| {
+            binds.iter().map(|(path, bind)| PathGrant {
+                group: group.clone(),
+                path: path.clone(),
+                writable: bind.writable,
+            })
+        });
+        all.filter(|grant| Path::new(&grant.path).starts_with(parent)).collect()
+    }
+
+    /// Adds the grants that a lost node had for a restored path. They do not follow symlinks in the restored files.
+    pub(crate) async fn inherit(&self, parent: &str, inherited: Vec<PathGrant>) -> io::Result<()> {
+        let root = resolve(Path::new(parent));
+        self.change(|grants| {
+            for PathGrant { group, path, writable } in
+                inherited.into_iter().filter(|_| !self.is_forbidden_here())
+            {
+                let Ok(rest) = Path::new(&path).strip_prefix(parent) else { continue };
+                let target = root.join(rest).components().collect();
+                grants
+                    .binds
+                    .entry(group)
+                    .or_default()
+                    .entry(path)
+                    .or_insert(Bind { target, writable });
+            }
+        })
+        .await
     }
 
     fn permitted(&self, path: &str, applies: impl Fn(&str, &Bind) -> bool) -> Option<PathBuf> {
@@ -154,7 +201,7 @@ impl HostAccess {
 }
 
 /// Resolves the symlinks in the part of a path that exists.
-fn resolve(path: &Path) -> PathBuf {
+pub(crate) fn resolve(path: &Path) -> PathBuf {
     let resolved =
         |parent: &Path| Some(parent.canonicalize().ok()?.join(path.strip_prefix(parent).ok()?));
     path.ancestors()

@@ -6,12 +6,12 @@
 
 mod exec;
 mod files;
+mod host_paths;
 mod images;
 mod logs;
 mod os;
 
 use crate::sandboxes::{LogError, LogReader};
-use bramble_protocol::settings::how_to_allow;
 pub use os::{InitClient, runs_from_image, serve_masters};
 
 use crate::images::{ImageError, Images, Login, Naming};
@@ -231,17 +231,15 @@ impl Streams {
                 write_frame(send, &StreamReply::Ready).await?;
                 images::save(&self.images, &reference, send).await
             }
-            StreamRequest::HostDirectory { path, .. } if !self.access.may_copy(&path) => {
-                let reason = format!(
-                    "the node does not allow access to host directories: {}",
-                    how_to_allow("allow-host-volumes")
-                );
-                Ok(write_frame(send, &StreamReply::Failed(reason)).await?)
+            StreamRequest::HostDirectory { path, request } => {
+                Box::pin(self.serve_host_directory(&path, request, send, &mut receive)).await
             }
-            StreamRequest::HostDirectory { path, request } => Ok(Box::pin(
-                self.volumes.serve_host_directory(path.into(), request, send, &mut receive),
-            )
-            .await?),
+            StreamRequest::RestorePath { path, grants, step } => {
+                Box::pin(self.restore_path((&path, grants), step, send, &mut receive)).await
+            }
+            StreamRequest::LendScratch => {
+                Ok(Box::pin(self.volumes.host_paths().lend_scratch(send, &mut receive)).await?)
+            }
             StreamRequest::Measure => {
                 write_frame(send, &StreamReply::Ready).await?;
                 Ok(write_frame(send, &self.meter.measure().await).await?)

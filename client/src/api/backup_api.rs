@@ -6,7 +6,9 @@ use anyhow::{Context, Result, bail};
 use bramble_core::model::BackupOptions;
 use bramble_io::read_frame;
 use bramble_protocol::backup::{BackupContents, BackupFrame, RepositoryRequest};
-use bramble_protocol::native::{BackupPassphrase, BackupSchedulePatch, BackupScheduleView};
+use bramble_protocol::native::{
+    BackupPassphrase, BackupSchedulePatch, BackupScheduleView, DataItemList,
+};
 use bramble_protocol::operations::{self as op, Operation};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -105,7 +107,7 @@ impl Client {
     }
 
     pub async fn backup_data(&self, options: &BackupOptions) -> Result<BackupFrames, ClientError> {
-        self.frames(op::StreamBackupData::new(), options).await
+        self.frames(op::StreamBackupData::new().partial(true), options).await
     }
 
     pub async fn use_repository(
@@ -116,8 +118,19 @@ impl Client {
         let operation = op::UseBackupRepository {
             image: overrides.image.clone(),
             memory_mib: overrides.memory_mib,
+            partial: true,
         };
         self.frames(operation, request).await
+    }
+
+    /// Returns an empty list for masters of earlier versions.
+    pub async fn data_items(&self) -> Result<DataItemList> {
+        match self.call(op::ListDataItems::new()).await {
+            Err(error) if error.status() == Some(http::StatusCode::NOT_FOUND) => {
+                Ok(DataItemList::default())
+            }
+            response => Ok(response?.parse()?),
+        }
     }
 
     /// Gives the cluster access to a repository, unless it already backs up there.

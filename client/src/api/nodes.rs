@@ -34,6 +34,7 @@ pub(super) fn is_stale(known: &KnownNodes, route: &Route, response: &Value, now:
         || (route.is::<op::GetStatus>() && lists_new_node(&response["agents"]))
         || route.is::<op::ChangeSettings>()
         || route.is::<op::RemoveNode>()
+        || route.is::<op::ReplaceNode>()
 }
 
 /// Fetches the list from the node at `address`. Returns `None` if the cluster does not provide it.

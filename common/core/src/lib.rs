@@ -41,5 +41,6 @@ pub mod typo;
 pub mod units;
 pub mod validate;
 pub mod volumes;
+pub mod what_if;
 
 pub use model::tasks::lease;

@@ -3,12 +3,15 @@
 use crate::codec::octets;
 use crate::secret::Secret;
 use bramble_core::backup::CopyMethod;
-use bramble_core::model::Time;
+use bramble_core::model::{DataItem, HostDirectory, PathGrant, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The name of the file with the state. A backup is complete once that file exists.
+/// The name of the file with the state. It is written last.
 pub const STATE_FILE: &str = "cluster.backup";
+
+/// A host path that is a file is saved as a directory with this single entry.
+pub const SINGLE_FILE: &str = ".bramble-single-file";
 
 /// The prefix of the secrets that the scheduled backup uses.
 pub const SECRETS_PREFIX: &str = "bramble-backup/";
@@ -22,6 +25,79 @@ pub struct BackupContents {
     pub omitted: Vec<String>,
     /// Encrypts the files in a directory. A restic repository has its own encryption.
     pub key: Option<Secret>,
+    /// If there are any, the backup is partial.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<ItemFailure>,
+    /// The items whose last copy must be kept, including those that this backup lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retained: Vec<RetainedItem>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ItemFailure {
+    /// What the backup lacks as a result.
+    pub items: Vec<BackupItem>,
+    pub message: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetainedItem {
+    pub item: DataItem,
+    /// Its name before its node was replaced.
+    pub former: Option<DataItem>,
+}
+
+impl RetainedItem {
+    pub fn is_saved_as(&self, saved: &BackupItem) -> bool {
+        saved.data_item().is_some_and(|saved| saved == self.item || Some(saved) == self.former)
+    }
+}
+
+impl BackupContents {
+    pub fn missing(&self) -> impl Iterator<Item = &BackupItem> {
+        self.failures.iter().flat_map(|failure| &failure.items)
+    }
+
+    /// Sets the items to those that were copied without a failure, and returns the others.
+    pub fn set_items(&mut self, copied: Vec<BackupItem>) -> Vec<BackupItem> {
+        let (failed, good) = copied.into_iter().partition(|item| {
+            self.missing()
+                .any(|other| other.name == item.name && other.data_item() == item.data_item())
+        });
+        self.items = good;
+        failed
+    }
+
+    /// Describes why the backup is partial, if it is.
+    pub fn shortfall(&self) -> Option<String> {
+        const LISTED_MAX: usize = 10;
+        let mut messages: Vec<String> =
+            self.failures.iter().take(LISTED_MAX).map(|failure| failure.message.clone()).collect();
+        let more = self.failures.len() - messages.len();
+        messages.extend((more > 0).then(|| format!("and {more} more")));
+        (!messages.is_empty())
+            .then(|| format!("it is partial, and has everything else: {}", messages.join("; ")))
+    }
+}
+
+/// A step of replacing a host path with its backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PathStep {
+    /// The reply is followed by a [`PathStatus`] frame.
+    Inspect,
+    /// Receives the data, and leaves the current files as they are.
+    Stage(crate::volume::VolumeRequest),
+    /// The reply is followed by a [`crate::native::RestoredPath`] frame.
+    Activate,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PathStatus {
+    /// Why the node would not restore the path.
+    pub refusal: Option<String>,
+    pub is_vacant: bool,
+    pub is_mount_point: bool,
+    pub grants: Vec<PathGrant>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -42,6 +118,11 @@ pub struct BackupItem {
     pub snapshot: Option<String>,
     /// Whether `path` is a tar archive, and not a directory.
     pub is_archive: bool,
+    /// The top-level group to which the data belongs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub grants: Vec<PathGrant>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -70,7 +151,8 @@ pub enum BackupFrame {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum RepositoryRequest {
-    /// The data is a JSON array of the complete backups, oldest first.
+    /// The data is a JSON array of the complete backups, oldest first. With the parameter `partial`, it has
+    /// all backups and their items.
     List,
     /// The data is the content of a file.
     Read { snapshot: String, path: String },
@@ -78,10 +160,14 @@ pub enum RepositoryRequest {
     RestoreVolume(BackupItem),
     /// Fills an empty host directory on an agent.
     RestoreDirectory { item: BackupItem, agent: String },
+    /// Replaces a host path, and keeps its previous files. The data is JSON that says where they are.
+    ReplacePath { item: BackupItem, target: HostDirectory },
+    /// Reads all data back.
+    Verify,
 }
 
-/// A complete backup in a restic repository.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// A backup in a restic repository.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredBackup {
     /// The time at which it began.
     pub id: String,
@@ -89,6 +175,13 @@ pub struct StoredBackup {
     pub host: String,
     /// The snapshot with the state.
     pub snapshot: String,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub items: Vec<BackupItem>,
+    /// The items that it has failed to save.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<BackupItem>,
 }
 
 impl BackupItem {
@@ -104,6 +197,20 @@ impl BackupItem {
             path: String::new(),
             snapshot: None,
             is_archive: true,
+            project: None,
+            grants: Vec::new(),
+        }
+    }
+
+    /// Returns `None` for an image.
+    pub fn data_item(&self) -> Option<DataItem> {
+        match self.kind {
+            ItemKind::Image => None,
+            ItemKind::Volume => Some(DataItem::Volume(self.name.clone())),
+            ItemKind::HostDirectory => Some(DataItem::Path(HostDirectory {
+                node: self.node.clone(),
+                path: self.name.clone(),
+            })),
         }
     }
 }
@@ -121,4 +228,15 @@ impl std::fmt::Display for BackupItem {
 /// Returns the ID of the backup that began at a time. IDs sort by time, and are valid file names.
 pub fn backup_id(started_at: Time) -> String {
     crate::timestamp::format(started_at).replace(':', "-")
+}
+
+/// The inverse of [`backup_id`].
+pub fn backup_time(id: &str) -> Option<Time> {
+    let (date, time) = id.split_once('T')?;
+    crate::timestamp::parse(&format!("{date}T{}", time.replace('-', ":")))
+}
+
+/// Returns the host name of a cluster's snapshots in a restic repository.
+pub fn restic_host(cluster_id: &str) -> String {
+    format!("bramble-{cluster_id}")
 }

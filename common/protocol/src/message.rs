@@ -483,6 +483,15 @@ pub enum StreamRequest {
     /// registry. With `refresh`, the registry decides what the tag means. The reply is followed by one
     /// [`crate::native::ResolvedImage`] frame. Requires [`bramble_core::level::DOCKER_LIFECYCLE`].
     InspectImage { reference: String, refresh: bool, login: Option<(String, Secret)> },
+    /// Replaces a host path. `grants` is set for a path that root had bound, and has those to add on this node.
+    /// This and the next request need an agent with `level::NODE_LOSS`.
+    RestorePath {
+        path: String,
+        grants: Option<Vec<bramble_core::model::PathGrant>>,
+        step: crate::backup::PathStep,
+    },
+    /// Like [`VolumeRequest::Lend`], for an empty directory that is deleted afterward.
+    LendScratch,
 }
 
 impl StreamRequest {

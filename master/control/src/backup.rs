@@ -10,13 +10,15 @@ mod error;
 mod exec;
 mod full;
 pub mod offsite;
+mod path_restore;
 mod pause;
 mod restore;
 mod saved;
 
 pub use automatic::AutomaticBackups;
 pub use error::FullBackupError;
-pub use full::{Destination, FullBackup, loaded_images};
+pub use full::{Destination, FullBackup, loaded_images, record_saved};
+pub use path_restore::{PathRestore, inspect_path};
 pub use restore::{Restored, restore};
 pub use saved::SavedCluster;
 

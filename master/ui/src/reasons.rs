@@ -69,6 +69,12 @@ pub fn pending(t: Language, reason: &Reason) -> String {
         Reason::Volume { conflict: VolumeConflict::Split { volume, other, .. }, .. } => {
             t.volumes_split(volume, other)
         }
+        Reason::Volume { conflict: VolumeConflict::AwaitsRestore(item), .. } => {
+            t.awaits_restore_of(item)
+        }
+        Reason::Volume { conflict: VolumeConflict::Reverted { volume }, .. } => {
+            t.volume_reverted(volume)
+        }
         Reason::Volume { conflict: VolumeConflict::Sharer { sharer }, .. } => {
             t.sharer_unschedulable(sharer)
         }

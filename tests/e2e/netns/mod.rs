@@ -23,6 +23,7 @@ mod jobs;
 mod kv;
 mod leaders;
 mod logins;
+mod lost_nodes;
 mod membership;
 mod networks;
 mod outages;

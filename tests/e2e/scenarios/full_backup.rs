@@ -185,7 +185,11 @@ fn one_command_restores_everything_onto_other_nodes() {
             .any(|text| text == b"waits for its data")
             .then_some(())
     });
-    assert!(new.fails(&[&backup[..], &["--live"]].concat()).contains("Finish that restore"));
+    let elsewhere = new.root().join("backups");
+    assert!(
+        new.fails(&["backup", "--all", text(&elsewhere), "--unencrypted", "--live"])
+            .contains("Finish that restore")
+    );
     std::fs::write(&file, intact).unwrap();
     new.succeeds(&restore);
     workloads.assert_restored(&new);
@@ -256,8 +260,13 @@ fn a_backup_that_fails_keeps_the_earlier_one_and_resumes_the_apps() {
     second.kill();
     node.until_connected("second", false);
     let error = node.fails(&backup);
-    assert!(error.contains("no backup was saved") && error.contains("second is"), "{error}");
-    assert_eq!(backups_in(&directory), complete);
+    assert!(error.contains("it is partial") && error.contains("second is"), "{error}");
+    let mut remaining = backups_in(&directory);
+    remaining.sort();
+    assert!(
+        remaining.len() == 2 && remaining[0] == complete[0],
+        "the complete one and the last partial one: {remaining:?}"
+    );
 }
 
 #[e2e(slots = 2)]

@@ -116,11 +116,8 @@ fn root_binds_exactly_the_projects_paths_and_backups_include_them() {
     std::fs::remove_dir_all(&directory).unwrap();
     let new = Node::builder().name("new").start();
     new.until_connected("new", true);
-    let restore = ["restore", "--all", text(&backups), "--yes"];
-    let error = new.fails(&restore);
-    assert!(error.contains("bramble settings allow-host-volumes=true"), "{error}");
-    new.succeeds(&["settings", "allow-host-volumes=true"]);
-    new.succeeds(&restore);
+    // The backup has root's grants, so host volumes stay disabled.
+    new.succeeds(&["restore", "--all", text(&backups), "--yes"]);
     assert_eq!(new.shell("shop/web", "cat /config/* /state.db"), "a1 b1 own app");
     succeed(compose(&new, new.root(), &["-p", "shop", "save", "saved"]));
     assert_eq!(std::fs::read_to_string(new.root().join("saved/compose.yaml")).unwrap(), PROJECT);

@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 const PASSWORD: &str = "of the repository";
 const SCHEDULE: &str = "/v1/bramble/backups/schedule";
 
-fn env_file(node: &Node, password: &str) -> PathBuf {
+pub fn env_file(node: &Node, password: &str) -> PathBuf {
     let path = node.root().join("restic.env");
     std::fs::write(&path, format!("\u{feff}export RESTIC_PASSWORD='{password}'\r\n")).unwrap();
     path
@@ -133,17 +133,19 @@ fn a_partial_backup_raises_an_alert_and_displaces_no_complete_one() {
     };
     let (complete, count) = (node.succeeds(&["backups", "ls"]), snapshots());
 
-    // The host directory is saved last, so the volumes of this backup have snapshots.
     sh(node.root(), "rmdir media");
     for name in ["near", "far"] {
-        node.shell(name, "echo unsaved > data/file");
+        node.shell(name, "echo partial > data/file");
     }
     assert!(node.fails(&["backups", "run"]).contains("failed to back up the directory first:"));
     assert!(alert(&node, "backup-failed").is_some() && snapshots() > count);
     assert_eq!(node.succeeds(&["backups", "ls"]), complete);
     for name in ["near", "far"] {
-        node.succeeds(&["restore", "--volume", name, "--passphrase-file", text(&passphrase)]);
+        let printed = node.get(SCHEDULE)["lastSuccess"].take();
+        node.succeeds(&["restore", "--volume", name, "--backup", printed.as_str().unwrap()]);
         assert_eq!(node.shell(name, "cat data/file"), "saved\n");
+        node.succeeds(&["restore", "--volume", name]);
+        assert_eq!(node.shell(name, "cat data/file"), "partial\n");
     }
 
     let first = node.get(SCHEDULE)["lastSuccess"].clone();

@@ -8,6 +8,7 @@ use super::launch::{Host, Launch, LaunchImage};
 use super::limits;
 use super::mounts::{self, MountPlan, SANDBOX};
 use bramble_core::docker::{self, DEFAULT_CAPABILITIES, ParameterError, Parameters, Ulimit};
+use bramble_core::model::ExternalSource;
 use bramble_core::model::{TaskCommand, TaskImage};
 use oci_spec::runtime::Spec;
 use serde_json::{Value, json};
@@ -242,6 +243,13 @@ fn capabilities(
     } else {
         DEFAULT_CAPABILITIES.to_vec()
     };
+    // A backup may contain device nodes. The device cgroup still keeps the task from opening them.
+    let is_loan = |volume: &bramble_core::model::Volume| {
+        matches!(volume.external_source(), Some(Ok(ExternalSource::Loan(_))))
+    };
+    if launch.assignment.spec.volumes.iter().any(is_loan) && !set.contains(&"CAP_MKNOD") {
+        set.push("CAP_MKNOD");
+    }
     let drop_all = !adds_all && parameters.cap_drop.iter().any(|c| c == "ALL");
     set.retain(|c| !drop_all && !parameters.cap_drop.iter().any(|d| d == c));
     for added in &parameters.cap_add {

@@ -55,6 +55,10 @@ pub enum VolumeError {
     Occupied(PathBuf),
     #[error("the app has changed {0} in the meantime. No file was updated; deploy again")]
     FileChanged(String),
+    #[error("another restore of this path is running")]
+    RestoreRunning,
+    #[error("the node has no room for a local copy")]
+    NoRoomForCopy,
     #[error("the tar archive is incomplete")]
     ArchiveTruncated,
     #[error("the transfer was interrupted")]

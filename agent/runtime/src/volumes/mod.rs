@@ -14,6 +14,7 @@ mod loans;
 mod local_files;
 mod loop_device;
 mod owner;
+mod path_replacement;
 mod programs;
 mod requests;
 mod reversion;
@@ -32,6 +33,7 @@ pub use disk::{Disk, NewestSnapshot, OnProgress, Pending, Source, Space};
 pub use error::VolumeError;
 pub use headroom::Headroom;
 pub(crate) use host_disk::HostDisk;
+pub(crate) use path_replacement::PathReplacement;
 pub use streams::{Incoming, Outgoing, Peers, Stream};
 pub use users::Users;
 
@@ -74,7 +76,7 @@ struct Node {
     peers: OnceLock<Arc<dyn Peers>>,
     users: Users,
     loans: loans::Loans,
-    /// Where a host file is copied for a backup.
+    /// The temporary files of backups.
     scratch: PathBuf,
     reports: watch::Sender<Reports>,
 }
@@ -111,7 +113,7 @@ impl Volumes {
             peers: OnceLock::new(),
             users: Users::default(),
             loans: loans::Loans::default(),
-            scratch: data_dir.into(),
+            scratch: host_directory::empty_scratch(data_dir),
             reports: watch::Sender::default(),
         };
         let volumes =
@@ -135,25 +137,8 @@ impl Volumes {
         self.node.loans.contains(directory)
     }
 
-    /// Serves a request for a host directory. Without one, responds whether a restore may fill it.
-    ///
-    /// # Errors
-    /// The stream fails.
-    pub async fn serve_host_directory(
-        &self,
-        path: PathBuf,
-        request: Option<VolumeRequest>,
-        send: &mut impl Outgoing,
-        receive: &mut impl Incoming,
-    ) -> Result<(), VolumeError> {
-        disk_bound::run(host_directory::serve(
-            (&self.node.loans, &self.node.scratch),
-            path,
-            request,
-            send,
-            receive,
-        ))
-        .await
+    pub(crate) fn host_paths(&self) -> host_directory::HostPaths<'_> {
+        host_directory::HostPaths { loans: &self.node.loans, scratch: &self.node.scratch }
     }
 
     pub fn users(&self) -> &Users {

@@ -2,6 +2,7 @@
 
 use super::disk::Source;
 use super::headroom::{self, Headroom};
+use super::host_directory::HostPaths;
 use super::programs::{blocking, unless_stalled};
 use super::store::Store;
 use super::streams::{Incoming, Outgoing};
@@ -42,7 +43,14 @@ pub(super) async fn serve(
                 }
                 store_import(volume, &directory).await.map(Some)
             }
-            VolumeRequest::Lend { writable: false } => volume
+            VolumeRequest::LendCopy if !volume.store.is_btrfs() => {
+                let paths = HostPaths { loans: &volume.node.loans, scratch: &volume.node.scratch };
+                paths
+                    .lend_copy(&current_data(volume, &mut temporary).await?, send, receive)
+                    .await
+                    .map(|()| None)
+            }
+            VolumeRequest::Lend { writable: false } | VolumeRequest::LendCopy => volume
                 .node
                 .loans
                 .lend(&current_data(volume, &mut temporary).await?, send, receive)

@@ -25,6 +25,16 @@ pub struct ContentArgs {
 }
 
 #[derive(Args, Debug)]
+pub struct PlaceArgs {
+    /// Directory of `bramble backup create --all` [default: the repository of the scheduled backups]
+    #[arg(long, value_name = "DIRECTORY")]
+    pub from: Option<PathBuf>,
+    /// Read the passphrase of that directory from a file instead of prompting
+    #[arg(long, value_name = "FILE")]
+    pub passphrase_file: Option<PathBuf>,
+}
+
+#[derive(Args, Debug, Default)]
 pub struct RepositoryArgs {
     /// restic repository: s3:https://HOST/BUCKET, sftp:USER@HOST:PATH, or a directory on a node
     #[arg(long, value_name = "REPOSITORY")]

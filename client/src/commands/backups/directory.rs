@@ -1,24 +1,27 @@
 //! The layout of full backups in a directory. Each has a subdirectory, which gets its final name only
-//! when the backup is complete.
+//! when the backup has ended.
 
 use crate::output::note;
 use anyhow::{Context, Result, bail};
-use bramble_io::backup::is_sealed;
-use bramble_protocol::backup::STATE_FILE;
+use bramble_io::backup::{is_sealed, open};
+use bramble_protocol::backup::{BackupContents, STATE_FILE};
+use bramble_protocol::secret::Secret;
 use std::fs;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
-const PREFIX: &str = "bramble-";
+const COMPLETE: &str = "bramble-";
+/// Earlier versions do not take such a directory for a backup.
+const PARTIAL: &str = "partial-";
 
 /// A backup that is being written. Dropping it deletes its files.
-pub(super) struct Partial {
+pub(super) struct Unfinished {
     pub path: PathBuf,
     /// Keeps a second backup of the same cluster from taking these files for leftovers.
     _lock: fs::File,
 }
 
-impl Partial {
+impl Unfinished {
     pub fn create(parent: &Path, cluster: &str) -> Result<Self> {
         let path = parent.join(format!(".partial-{cluster}"));
         let failed = || format!("failed to create {}", path.display());
@@ -38,8 +41,9 @@ impl Partial {
     }
 
     /// Gives the backup its name, and returns its path.
-    pub fn complete(self, id: &str) -> Result<PathBuf> {
-        let path = self.path.with_file_name(format!("{PREFIX}{id}"));
+    pub fn finish(self, id: &str, is_partial: bool) -> Result<PathBuf> {
+        let prefix = if is_partial { PARTIAL } else { COMPLETE };
+        let path = self.path.with_file_name(format!("{prefix}{id}"));
         let sync =
             |()| if cfg!(unix) { fs::File::open(path.join(".."))?.sync_all() } else { Ok(()) };
         fs::rename(&self.path, &path)
@@ -49,53 +53,102 @@ impl Partial {
     }
 }
 
-impl Drop for Partial {
+impl Drop for Unfinished {
     fn drop(&mut self) {
         // The next backup removes what remains.
         let _ = fs::remove_dir_all(&self.path);
     }
 }
 
-/// Returns the complete backups in a directory, oldest first.
-fn backups(parent: &Path) -> Result<Vec<PathBuf>> {
+pub(super) struct Saved {
+    pub id: String,
+    pub path: PathBuf,
+    is_partial: bool,
+}
+
+impl Saved {
+    pub fn cluster(&self) -> Option<String> {
+        Some(is_sealed(&fs::read(self.path.join(STATE_FILE)).ok()?).ok()?.0.cluster_id)
+    }
+}
+
+/// Returns the backups in a directory, newest first, or the directory itself if it is a backup.
+pub(super) fn backups(parent: &Path) -> Result<Vec<Saved>> {
+    if parent.is_file() {
+        bail!(
+            "{} is a file. Name the directory of `bramble backup create --all`",
+            parent.display()
+        );
+    }
     let entries =
         fs::read_dir(parent).with_context(|| format!("failed to read {}", parent.display()))?;
-    let named =
-        entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX));
-    let mut paths: Vec<PathBuf> =
-        named.map(|entry| entry.path()).filter(|path| path.join(STATE_FILE).is_file()).collect();
-    paths.sort();
-    Ok(paths)
-}
-
-/// Returns the directory itself if it is a backup, or else the newest backup in it.
-pub(super) fn find(path: &Path) -> Result<PathBuf> {
-    if path.is_file() {
-        bail!("{} is a file. Name the directory of `bramble backup create --all`", path.display());
-    }
-    match backups(path)?.pop() {
-        Some(newest) => Ok(newest),
-        None if path.join(STATE_FILE).is_file() => Ok(path.into()),
-        None => bail!("{} has no complete backup", path.display()),
-    }
-}
-
-/// Deletes a cluster's oldest backups beside `newest`, which stays even if a wrong clock has named it.
-pub(super) fn expire(newest: &Path, cluster: &str, keep: NonZeroUsize) -> Result<()> {
-    let is_own = |path: &PathBuf| {
-        let header = fs::read(path.join(STATE_FILE)).ok().and_then(|file| is_sealed(&file).ok());
-        header.is_some_and(|(header, _)| header.cluster_id == cluster)
-            && path.file_name() != newest.file_name()
+    let saved = |path: PathBuf| {
+        let name = path.file_name()?.to_str().filter(|_| path.join(STATE_FILE).is_file())?;
+        let id = name.strip_prefix(COMPLETE).or(name.strip_prefix(PARTIAL))?.into();
+        Some(Saved { id, is_partial: name.starts_with(PARTIAL), path })
     };
-    let older: Vec<PathBuf> =
-        backups(newest.parent().unwrap_or(newest))?.into_iter().filter(is_own).collect();
-    for path in &older[..older.len().saturating_sub(keep.get() - 1)] {
+    let mut all: Vec<Saved> = entries.flatten().filter_map(|entry| saved(entry.path())).collect();
+    all.sort_by(|one, other| other.id.cmp(&one.id));
+    if all.is_empty() && parent.join(STATE_FILE).is_file() {
+        all.push(saved(parent.into()).unwrap_or(Saved {
+            id: String::new(),
+            path: parent.into(),
+            is_partial: false,
+        }));
+    }
+    Ok(all)
+}
+
+/// Deletes a cluster's oldest backups beside `newest`, which stays even if a wrong clock has named it. Partial backups
+/// displace no complete one, and the last copy of each item stays.
+pub(super) fn expire(
+    (newest, contents): (&Path, &BackupContents),
+    cluster: &str,
+    keep: NonZeroUsize,
+    passphrase: Option<&Secret>,
+) -> Result<()> {
+    let mut older = backups(newest.parent().unwrap_or(newest))?;
+    older.retain(|saved| {
+        saved.cluster().as_deref() == Some(cluster) && saved.path.file_name() != newest.file_name()
+    });
+    let mut lacking = contents.retained.clone();
+    lacking.retain(|item| !contents.items.iter().any(|saved| item.is_saved_as(saved)));
+    let mut complete = usize::from(contents.failures.is_empty());
+    for (Saved { path, is_partial, .. }, count) in older.iter().zip(2..) {
+        complete += usize::from(!is_partial);
+        let mut reason = None;
+        if !lacking.is_empty() {
+            let opened = fs::read(path.join(STATE_FILE))
+                .ok()
+                .and_then(|file| open(&file, passphrase).ok()?.contents);
+            reason = match opened {
+                Some(opened) => {
+                    let last = lacking
+                        .extract_if(.., |item| {
+                            opened.items.iter().any(|saved| item.is_saved_as(saved))
+                        })
+                        .last();
+                    last.map(|last| format!("has the last copy of {}", last.item))
+                }
+                None => Some(format!(
+                    "has another passphrase, and may have the last copy of {}",
+                    lacking[0].item
+                )),
+            };
+        }
+        if keep.get() >= if *is_partial { count } else { complete } {
+            continue;
+        }
+        if let Some(reason) = reason {
+            note!("keeping {}, which {reason}", path.display());
+            continue;
+        }
         note!("deleting the old backup {}", path.display());
         // Without this file, the rest does not count as a backup.
         let removed =
             fs::remove_file(path.join(STATE_FILE)).and_then(|()| fs::remove_dir_all(path));
         removed.with_context(|| {
-            format!("the backup is complete, but {} was not deleted", path.display())
+            format!("the backup is saved, but {} was not deleted", path.display())
         })?;
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! `backup --all`: writes the state, images, volumes and host directories to a directory.
 
-use super::directory::{self, Partial};
+use super::directory::{self, Unfinished};
 use super::sealed_file::SealedWriter;
 use super::{report, state};
 use crate::api::Client;
@@ -9,11 +9,13 @@ use crate::commands::data::images::progress_bar;
 use crate::commands::terminal::unless_interrupted;
 use crate::output::{escape_line, note, print, print_json};
 use crate::table::size;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use bramble_core::model::BackupOptions;
 use bramble_io::SealingKey;
 use bramble_io::backup::Backup;
 use bramble_protocol::backup::{BackupContents, BackupFrame, BackupItem, STATE_FILE, backup_id};
+use bramble_protocol::native::SavedBackup;
+use bramble_protocol::operations as op;
 use bramble_protocol::secret::Secret;
 use bramble_protocol::timestamp;
 use indicatif::ProgressBar;
@@ -29,23 +31,26 @@ pub(super) async fn back_up(
     options: &BackupOptions,
     keep: Option<NonZeroUsize>,
 ) -> Result<()> {
+    check_outside_items(client, parent, options).await?;
     let saved = state::download(client).await?;
-    let (partial, cluster) =
-        (Partial::create(parent, &saved.cluster_id)?, saved.cluster_id.clone());
+    let (unfinished, cluster) =
+        (Unfinished::create(parent, &saved.cluster_id)?, saved.cluster_id.clone());
     let bar = progress_bar(None);
-    let contents = unless_interrupted(receive(client, options, &partial.path, &bar)).await;
+    let contents = unless_interrupted(receive(client, options, &unfinished.path, &bar)).await;
     bar.finish_and_clear();
     let contents = contents.context("no backup was saved")?;
     let saved = Backup { contents: Some(contents.clone()), ..saved };
-    state::write(&partial.path.join(STATE_FILE), &saved, passphrase)
+    state::write(&unfinished.path.join(STATE_FILE), &saved, passphrase)
         .context("no backup was saved")?;
-    let BackupContents { started_at, items, omitted, .. } = contents;
-    let (path, made_at) =
-        (partial.complete(&backup_id(started_at))?, timestamp::format(started_at));
+    let BackupContents { started_at, items, omitted, failures, .. } = contents.clone();
+    let (path, made_at) = (
+        unfinished.finish(&backup_id(started_at), !failures.is_empty())?,
+        timestamp::format(started_at),
+    );
     if global.json {
         print_json(&serde_json::json!({
             "directory": path, "cluster": cluster, "madeAt": made_at, "sealed": passphrase.is_some(),
-            "items": items, "omitted": omitted,
+            "items": items, "omitted": omitted, "failures": failures,
         }))?;
     } else {
         report::print_items(&items)?;
@@ -56,7 +61,51 @@ pub(super) async fn back_up(
             path.display()
         ))?;
     }
-    keep.map_or(Ok(()), |keep| directory::expire(&path, &cluster, keep))
+    keep.map(|keep| directory::expire((&path, &contents), &cluster, keep, passphrase))
+        .transpose()?;
+    let directory = std::path::absolute(parent)?.display().to_string();
+    let record =
+        SavedBackup { id: backup_id(started_at), directory, options: options.clone(), items };
+    match client.send(op::RecordBackup::new(), &record).await {
+        // Masters of earlier versions keep no such record.
+        Err(error) if error.status() == Some(http::StatusCode::NOT_FOUND) => {}
+        recorded => {
+            drop(recorded.context("the backup is saved, but the cluster has no record of it")?)
+        }
+    }
+    contents.shortfall().map_or(Ok(()), |shortfall| bail!("the backup failed: {shortfall}"))
+}
+
+/// Fails if each backup would contain all earlier ones.
+async fn check_outside_items(
+    client: &Client,
+    target: &Path,
+    options: &BackupOptions,
+) -> Result<()> {
+    if !client.is_local() {
+        return Ok(());
+    }
+    let (node, target) =
+        (client.call(op::GetLocalNode::new()).await?.parse()?.name, std::path::absolute(target)?);
+    let Some(real) = target.ancestors().find_map(|path| path.canonicalize().ok()) else {
+        return Ok(());
+    };
+    let items = client.data_items().await?.items;
+    let bound =
+        items.iter().filter(|view| view.project.is_some()).filter_map(|view| view.item.path());
+    let included = bound.filter(|host| {
+        !options.exclude.iter().any(|parent| Path::new(&host.path).starts_with(parent))
+    });
+    for host in included.chain(&options.host_directories).filter(|host| host.node == node) {
+        if Path::new(&host.path).canonicalize().is_ok_and(|path| real.starts_with(path)) {
+            bail!(
+                "{} is inside {}, which the backup contains. Choose another directory, or leave that path out with --exclude",
+                target.display(),
+                host.path
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Writes each item that the leader sends to its own file.
@@ -91,5 +140,9 @@ async fn receive(
         }
     }
     writer.map(SealedWriter::finish).transpose()?;
-    Ok(BackupContents { items, key: Some(secret), ..frames.result })
+    let mut contents = BackupContents { key: Some(secret), ..frames.result };
+    for failed in contents.set_items(items) {
+        std::fs::remove_file(directory.join(failed.path))?;
+    }
+    Ok(contents)
 }

@@ -1,9 +1,13 @@
 //! Commands that back up and restore a cluster.
 
 mod args;
+mod copies;
 mod directory;
 mod full;
+mod inspect;
+mod parts;
 pub mod passphrase;
+pub(super) mod replace;
 mod report;
 pub mod restore;
 pub(super) mod schedule;
@@ -33,7 +37,7 @@ pub struct BackupArgs {
     /// Do not encrypt the backup, which contains all cluster keys
     #[arg(long, conflicts_with = "passphrase_file")]
     unencrypted: bool,
-    /// After a complete backup, delete all but this many of the cluster's backups in the directory
+    /// Delete all but this many of the cluster's backups in the directory. The last copy of each item stays
     #[arg(long, value_name = "N", requires = "all")]
     keep: Option<NonZeroUsize>,
     #[command(flatten)]
@@ -51,6 +55,15 @@ pub enum BackupCommand {
         after_help = "Examples:\n  bramble backup create home.backup\n  bramble backup create --all /mnt/usb/home --pause"
     )]
     Create(BackupArgs),
+    /// Read all data of the repository or of a directory, and report damage
+    Verify(args::PlaceArgs),
+    /// List the items of a backup, or the files of one item
+    Files(inspect::FilesArgs),
+    /// Copy files from a backup to a local directory
+    #[command(
+        after_help = "Examples:\n  bramble backup extract pgdata postgresql.conf --to ./old\n  bramble backup extract /srv/home/config --from /mnt/usb/home --to ./old"
+    )]
+    Extract(inspect::ExtractArgs),
     #[command(flatten)]
     Offsite(schedule::BackupsCommand),
 }
@@ -58,6 +71,9 @@ pub enum BackupCommand {
 pub async fn run(client: &Client, global: &GlobalArgs, command: BackupCommand) -> Result<u8> {
     match command {
         BackupCommand::Create(args) => create(client, global, args).await,
+        BackupCommand::Verify(place) => inspect::verify(client, global, &place).await,
+        BackupCommand::Files(args) => inspect::files(client, global, &args).await,
+        BackupCommand::Extract(args) => inspect::extract(client, &args).await,
         BackupCommand::Offsite(command) => schedule::run(client, global, command).await,
     }
 }

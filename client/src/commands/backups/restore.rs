@@ -1,42 +1,43 @@
-//! `restore --all` and `restore --volume`, which restore a full backup through the API.
+//! `restore` of a full backup through the API, and the order in which `--all` fills an empty cluster.
 
 use super::args::RepositoryArgs;
-use super::source::Source;
+use super::copies::{self, Copy, step};
+use super::parts::{self, PartArgs};
+use super::source::{Backups, Source};
 use crate::api::full_body;
-use crate::api::{Client, ResticOverrides, find_clusters};
+use crate::api::{Client, find_clusters};
 use crate::commands::args::GlobalArgs;
-use crate::commands::data::images::{UploadRejected, progress_bar, upload_image};
-use crate::commands::data::volumes::{follow, import_with};
-use crate::commands::terminal::{Interrupted, prompt_line, unless_interrupted};
+use crate::commands::data::images::{UploadRejected, upload_image};
+use crate::commands::terminal::{prompt_line, unless_interrupted};
 use crate::output::{note, print, print_json};
 use crate::table::size;
 use anyhow::{Context, Result, bail, ensure};
+use bramble_core::model::{DataItem, HostDirectory};
 use bramble_io::backup::{self, Backup};
-use bramble_protocol::backup::{BackupItem, ItemKind, RepositoryRequest};
-use bramble_protocol::native::{BackupSchedulePatch, RestoreView};
+use bramble_protocol::backup::{BackupItem, ItemKind};
+use bramble_protocol::native::RestoreView;
+use bramble_protocol::native::{DataItemList, DataItemView};
 use bramble_protocol::operations as op;
-use bramble_protocol::timestamp;
 use clap::Args;
-use http::StatusCode;
 use indicatif::ProgressBar;
 use std::io::{IsTerminal, stdin};
 use std::path::PathBuf;
+use std::rc::Rc;
 
 #[derive(Args, Debug)]
 pub struct RestoreArgs {
-    /// Backup file, or the directory of `bramble backup create --all` [default: with --all or --volume, the
+    /// Backup file, or the directory of `bramble backup create --all` [default: with --all or a part, the
     /// restic repository; otherwise this master's latest automatic backup]
     pub path: Option<PathBuf>,
     /// Restore everything from a full backup into a running, empty cluster
-    #[arg(long, conflicts_with = "volume")]
+    #[arg(long, conflicts_with = "part")]
     all: bool,
-    /// Replace the data of one volume with that in a full backup. The previous data is kept as a snapshot
-    #[arg(long, value_name = "NAME", value_parser = crate::commands::args::name)]
-    volume: Option<String>,
+    #[command(flatten)]
+    part: PartArgs,
     /// Read the backup's passphrase from a file instead of prompting
     #[arg(long, value_name = "FILE")]
     pub passphrase_file: Option<PathBuf>,
-    /// Confirm that the old masters are permanently stopped
+    /// Confirm that the old masters are permanently stopped, or that data is replaced
     #[arg(long)]
     pub yes: bool,
     /// Choose the node that takes the place of an old node (repeatable)
@@ -55,57 +56,40 @@ pub struct RestoreArgs {
 impl RestoreArgs {
     /// Whether the restore goes through the API, and not into the data directory of a stopped node.
     pub fn uses_api(&self) -> bool {
-        self.all || self.volume.is_some()
+        self.all || self.part.is_set()
     }
 }
 
 /// # Errors
 /// The backup cannot be read, or the cluster cannot take it.
 pub async fn run(global: &GlobalArgs, args: RestoreArgs) -> Result<u8> {
-    let (client, patch) = (global.client()?, args.restic.patch()?);
-    let passphrase_file = args.passphrase_file.as_deref();
-    let has_repository = patch != BackupSchedulePatch::default();
-    let source = match &args.path {
-        Some(_) if has_repository => bail!("name either a directory or a repository"),
-        Some(path) => Source::from_directory(path, passphrase_file).await?,
-        None if !has_repository && !has_schedule(&client).await? => {
-            bail!(
-                "name the directory of a backup, or a restic repository with --repository and --env-file"
-            )
-        }
-        None => {
-            let restic =
-                ResticOverrides { image: patch.image.clone(), memory_mib: patch.memory_mib };
-            if has_repository {
-                let has_credentials = !patch.environment.is_empty() || patch.ssh_key.is_some();
-                if client.open_repository(patch).await?.parse()?.has_passphrase && has_credentials {
-                    note!(
-                        "note: the credentials of the cluster's schedule are used, not those of this command"
-                    );
-                }
-            }
-            note!("opening the repository");
-            Source::from_repository(&client, restic, args.backup.as_deref(), passphrase_file)
-                .await?
-        }
-    };
-    let restore = Restore { client: &client, source: &source };
-    match &args.volume {
-        Some(name) => restore.one_volume(global, name).await.map(|()| 0),
-        None => Box::pin(restore.everything(global, &args)).await,
+    let client = &global.client()?;
+    if args.part.skip_data {
+        return parts::skip(client, &args.part).await;
     }
-}
-
-async fn has_schedule(client: &Client) -> Result<bool> {
-    match client.call(op::GetBackupSchedule::new()).await {
-        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(false),
-        response => Ok(response.map(|_| true)?),
+    let mut backups =
+        Backups::open(client, args.path.as_deref(), &args.restic, args.passphrase_file.as_deref())
+            .await?;
+    if !args.all {
+        let list = client.data_items().await?;
+        let backups = backups.select(args.backup.as_deref(), &list.cluster)?;
+        return Box::pin(parts::restore(client, global, (&backups, &list), &args.part, args.yes))
+            .await;
     }
+    backups.start_at(args.backup.as_deref(), "")?;
+    let (state, source) = backups.with_state(&backups.entries[0]).await?;
+    Box::pin(
+        Restore { client, state, backups: &backups, source: Rc::new(source) }
+            .everything(global, &args),
+    )
+    .await
 }
 
 struct Restore<'a> {
     client: &'a Client,
-    source: &'a Source,
+    state: Backup,
+    backups: &'a Backups<'a>,
+    source: Rc<Source>,
 }
 
 impl Restore<'_> {
@@ -113,45 +97,17 @@ impl Restore<'_> {
         self.source.contents.items.iter().filter(move |item| item.kind == kind)
     }
 
-    fn made_at(&self) -> String {
-        timestamp::format(self.source.contents.started_at)
-    }
-
-    async fn one_volume(&self, global: &GlobalArgs, name_or_id: &str) -> Result<()> {
-        // A backup has only names, and its volumes may be gone from the cluster.
-        let name = match self.client.call(op::GetVolume::new(name_or_id).usage(Some(false))).await {
-            Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => None,
-            response => response?.parse()?.name,
-        };
-        let name = name.as_deref().unwrap_or(name_or_id);
-        let item =
-            self.items(ItemKind::Volume).find(|item| item.name == name).with_context(|| {
-                let names: Vec<&str> =
-                    self.items(ItemKind::Volume).map(|item| item.name.as_str()).collect();
-                format!(
-                    "the backup of {} has no volume {name}. Its volumes are: {}",
-                    self.made_at(),
-                    names.join(", ")
-                )
-            })?;
-        self.source.check(item)?;
-        self.step(item, async |bar| self.volume(item, bar).await).await?;
-        if global.json {
-            return print_json(
-                &self.client.call(op::GetVolume::new(name).usage(Some(false))).await?.json,
-            );
-        }
-        print(&format!("restored {name} as of {}\n", self.made_at()))
-    }
-
     async fn everything(&self, global: &GlobalArgs, args: &RestoreArgs) -> Result<u8> {
         self.source.contents.items.iter().try_for_each(|item| self.source.check(item))?;
         // The new cluster has no use for the old one's keys.
         let state =
-            backup::write(&Backup { ca_key: None, join_token: None, ..self.source.state.clone() })?;
+            backup::write(&Backup { ca_key: None, join_token: None, ..self.state.clone() })?;
         let plan = self
             .client
-            .upload(op::RestoreState::new().node(&args.node_map).dry_run(true), full_body(&state))
+            .upload(
+                op::RestoreState::new().wait_for_paths(true).node(&args.node_map).dry_run(true),
+                full_body(&state),
+            )
             .await?
             .parse()?;
         self.check_old_masters().await?;
@@ -162,56 +118,73 @@ impl Restore<'_> {
         );
         self.confirm(&plan, args.yes).await?;
         let resumable = async {
-            // Apps start as soon as the state has them, so their images and host directories come first.
+            // Apps start as soon as the state has them, so what they do not wait for comes first.
             let mut missing = [self.images(plan.has_apps).await?, plan.missing.clone()].concat();
-            for item in self.items(ItemKind::HostDirectory) {
-                let is_pending = plan
-                    .pending_directories
-                    .iter()
-                    .any(|pending| pending.node == item.node && pending.path == item.name);
-                if let Some(agent) = plan.nodes.get(&item.node).filter(|_| is_pending) {
-                    self.step(item, async |bar| {
-                        unless_interrupted(self.directory(item, agent, bar)).await
-                    })
-                    .await?;
+            let images = self.source.contents.missing().filter(|item| item.kind == ItemKind::Image);
+            missing
+                .extend(images.map(|image| format!("{image} is not in the backup. Load it again")));
+            for old in plan.pending_directories.iter().filter(|_| !plan.paths_wait) {
+                if let Some(copy) = self.copy_for(&plan, DataItem::Path(old.clone())).await? {
+                    copy.fill_vacant(self.client).await?;
                 }
             }
             let plan = self
                 .client
                 .upload(
-                    op::RestoreState::new().node(&args.node_map).dry_run(false),
+                    op::RestoreState::new()
+                        .wait_for_paths(true)
+                        .node(&args.node_map)
+                        .dry_run(false),
                     full_body(&state),
                 )
                 .await?
                 .parse()?;
-            let mut failures = Vec::new();
-            for name in &plan.pending_volumes {
-                match self.items(ItemKind::Volume).find(|item| item.name == *name) {
-                    // One volume that fails must not keep the apps of the others waiting.
-                    Some(item) => match self.pending_volume(item).await {
-                        Err(error) if !error.is::<Interrupted>() => failures.push(format!("{error:#}")),
-                        result => result?,
-                    },
-                    None => missing.push(format!(
-                        "the volume {name} is not in the backup, so its apps wait. Run `bramble volume import {name}`, or \
-                         start with an empty volume: `bramble volume rm --force {name}`"
-                    )),
+            let paths = plan
+                .pending_directories
+                .iter()
+                .filter(|_| plan.paths_wait)
+                .cloned()
+                .map(DataItem::Path);
+            let mut pending = Vec::new();
+            for item in paths.chain(plan.pending_volumes.iter().cloned().map(DataItem::Volume)) {
+                match self.copy_for(&plan, item.clone()).await? {
+                    Some(copy) => pending.push(copy),
+                    None => missing.push(copies::lacks(&successor(&plan, &item))),
                 }
             }
-            ensure!(failures.is_empty(), "{}", failures.join("; "));
+            copies::restore_all(self.client, &pending, |_| Ok(())).await?;
             anyhow::Ok(missing)
         };
-        let missing = resumable
-            .await
-            .context("the restore is incomplete; run the same command to resume it")?;
+        let missing = resumable.await.context(
+            "the restore is incomplete; run the same command to resume it, or name an older backup",
+        )?;
         self.report(global, &plan, &missing)?;
         Ok(u8::from(!missing.is_empty()))
+    }
+
+    /// Returns the copy of an item of the old cluster. If this backup has failed to save it, an earlier one may have it.
+    async fn copy_for(&self, plan: &RestoreView, old: DataItem) -> Result<Option<Copy>> {
+        let (contents, is_same) =
+            (&self.source.contents, |saved: &BackupItem| saved.data_item().as_ref() == Some(&old));
+        let target =
+            DataItemView { awaits_restore: true, ..DataItemView::new(successor(plan, &old)) };
+        if let Some(saved) = contents.items.iter().find(|saved| is_same(saved)) {
+            return Ok(Some(Copy { target, saved: saved.clone(), source: self.source.clone() }));
+        }
+        let wanted = contents.missing().any(is_same).then(|| DataItemView::new(old.clone()));
+        let mut found =
+            copies::find(self.backups, &DataItemList::default(), Vec::from_iter(wanted)).await?;
+        let earlier = found
+            .copies
+            .pop()
+            .inspect(|copy| note!("warning: {old} is restored as of {}", copy.source.made_at()));
+        Ok(earlier.map(|copy| Copy { target, ..copy }))
     }
 
     async fn check_old_masters(&self) -> Result<()> {
         // The leader has tried the old masters' addresses, so this check can do without multicast.
         let clusters = find_clusters().await.unwrap_or_default();
-        let old = clusters.iter().filter(|cluster| cluster.id == self.source.state.cluster_id);
+        let old = clusters.iter().filter(|cluster| cluster.id == self.state.cluster_id);
         match old.flat_map(|cluster| &cluster.masters).next() {
             Some(name) => bail!(
                 "{name}, a master of the old cluster, is running. Switch all old nodes off first"
@@ -225,7 +198,7 @@ impl Restore<'_> {
         note!(
             "{} the backup of {}: {} apps, {} jobs, {} images and {} volumes, {bytes}",
             if plan.resumed { "resuming the restore of" } else { "restoring" },
-            self.made_at(),
+            self.source.made_at(),
             plan.apps,
             plan.jobs,
             self.items(ItemKind::Image).count(),
@@ -234,6 +207,10 @@ impl Restore<'_> {
         plan.nodes.iter().for_each(|(old, new)| note!("  {new} takes the place of {old}"));
         plan.warnings.iter().chain(&plan.missing).for_each(|warning| note!("warning: {warning}"));
         self.source.contents.omitted.iter().for_each(|what| note!("not in the backup: {what}"));
+        self.source
+            .contents
+            .missing()
+            .for_each(|item| note!("warning: this backup is partial, and lacks {item}"));
         if yes || plan.resumed {
             return Ok(());
         }
@@ -250,19 +227,6 @@ impl Restore<'_> {
             "canceled; nothing was restored"
         );
         Ok(())
-    }
-
-    async fn step<T>(
-        &self,
-        item: &BackupItem,
-        work: impl AsyncFnOnce(&ProgressBar) -> Result<T>,
-    ) -> Result<T> {
-        note!("restoring {item} ({})", size(item.bytes));
-        let bar =
-            if item.is_archive { progress_bar(Some(item.bytes)) } else { ProgressBar::hidden() };
-        let result = work(&bar).await;
-        bar.finish_and_clear();
-        result.with_context(|| format!("failed to restore {item}"))
     }
 
     /// Loads the images that the cluster lacks, and describes those that no node accepts.
@@ -303,76 +267,16 @@ impl Restore<'_> {
                 Ok(reason)
             };
             rejected.extend(
-                self.step(item, load)
-                    .await?
-                    .map(|reason| format!("no node accepted {item}: {reason}")),
+                step(item, load).await?.map(|reason| format!("no node accepted {item}: {reason}")),
             );
         }
         Ok(rejected)
     }
 
-    async fn directory(&self, item: &BackupItem, agent: &str, bar: &ProgressBar) -> Result<()> {
-        if item.is_archive {
-            let archive = self.source.archive(self.client, item, bar).await?;
-            self.client
-                .upload(op::RestoreDirectory::new().agent(agent).path(&item.name), archive)
-                .await?;
-            return Ok(());
-        }
-        let request =
-            RepositoryRequest::RestoreDirectory { item: item.clone(), agent: agent.into() };
-        self.client.use_repository(&request, &self.source.restic).await?.all_data().await.map(drop)
-    }
-
-    async fn pending_volume(&self, item: &BackupItem) -> Result<()> {
-        // An interrupted restore may have sent the data, and the apps may have used it since.
-        let _may_have_failed = follow(
-            self.client,
-            self.client.call(op::GetVolume::new(&item.name).usage(Some(false))).await?.parse()?,
-        )
-        .await;
-        if self
-            .client
-            .call(op::GetVolume::new(&item.name).usage(Some(false)))
-            .await?
-            .parse()?
-            .awaits_restore
-        {
-            self.step(item, async |bar| self.volume(item, bar).await).await?;
-        }
-        Ok(())
-    }
-
-    async fn volume(&self, item: &BackupItem, bar: &ProgressBar) -> Result<()> {
-        let send = async {
-            let begun = if item.is_archive {
-                self.client
-                    .upload(
-                        op::ImportVolume::new(&item.name),
-                        self.source.archive(self.client, item, bar).await?,
-                    )
-                    .await?
-                    .parse()?
-            } else {
-                self.client
-                    .use_repository(
-                        &RepositoryRequest::RestoreVolume(item.clone()),
-                        &self.source.restic,
-                    )
-                    .await?
-                    .json()
-                    .await?
-            };
-            bar.finish_and_clear();
-            Ok(begun)
-        };
-        import_with(self.client, &item.name, unless_interrupted(send)).await
-    }
-
     fn report(&self, global: &GlobalArgs, plan: &RestoreView, missing: &[String]) -> Result<()> {
         if global.json {
             return print_json(&serde_json::json!({
-                "cluster": self.source.state.cluster_id, "madeAt": self.made_at(), "apps": plan.apps, "jobs": plan.jobs,
+                "cluster": self.state.cluster_id, "madeAt": self.source.made_at(), "apps": plan.apps, "jobs": plan.jobs,
                 "nodes": plan.nodes, "warnings": plan.warnings, "missing": missing,
             }));
         }
@@ -380,7 +284,7 @@ impl Restore<'_> {
         let extent = if missing.is_empty() { "restored" } else { "partly restored" };
         print(&format!(
             "{extent} the cluster as of {}. Its apps are starting; see `bramble status`\n",
-            self.made_at()
+            self.source.made_at()
         ))?;
         if plan.has_schedule {
             print(
@@ -389,4 +293,12 @@ impl Restore<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns the name that an item of the old cluster has in the new one.
+fn successor(plan: &RestoreView, old: &DataItem) -> DataItem {
+    let moved = old.path().and_then(|old| {
+        Some(HostDirectory { node: plan.nodes.get(&old.node)?.clone(), path: old.path.clone() })
+    });
+    moved.map_or_else(|| old.clone(), DataItem::Path)
 }

@@ -34,7 +34,11 @@ pub enum BackupsCommand {
     /// Take a backup now, and wait for it
     Run,
     /// List the complete backups in the repository
-    Ls,
+    Ls {
+        /// Include partial backups, and show what they lack
+        #[arg(short, long)]
+        all: bool,
+    },
     /// Suspend the schedule
     Pause,
     /// Continue a paused schedule
@@ -89,7 +93,7 @@ pub(in crate::commands) async fn run(
         BackupsCommand::Status => client.call(op::GetBackupSchedule::new()).await?,
         BackupsCommand::Schedule(args) => schedule(client, &args).await?,
         BackupsCommand::Run => back_up_now(client).await?,
-        BackupsCommand::Ls => return list(client, global).await.map(|()| 0),
+        BackupsCommand::Ls { all } => return list(client, global, all).await.map(|()| 0),
         BackupsCommand::Pause | BackupsCommand::Resume => {
             client.call(op::GetBackupSchedule::new()).await?;
             set_paused(matches!(command, BackupsCommand::Pause)).await?
@@ -171,14 +175,31 @@ async fn back_up_now(client: &Client) -> Result<ApiResponse<BackupScheduleView>>
     }
 }
 
-async fn list(client: &Client, global: &GlobalArgs) -> Result<()> {
-    let stored: Vec<StoredBackup> =
+async fn list(client: &Client, global: &GlobalArgs, all: bool) -> Result<()> {
+    let mut stored: Vec<StoredBackup> =
         client.use_repository(&RepositoryRequest::List, &<_>::default()).await?.json().await?;
+    if stored.extract_if(.., |backup| backup.partial && !all).count() > 0 {
+        note!("note: there are partial backups too. Add --all to list them");
+    }
     if global.json {
         return print_json(&serde_json::to_value(stored)?);
     }
-    let mut table = Table::new(&["ID", "RESTIC HOST"]);
-    stored.into_iter().for_each(|backup| table.row(vec![backup.id, backup.host]));
+    let mut table = Table::new(if all {
+        &["ID", "RESTIC HOST", "STATUS", "LACKS"]
+    } else {
+        &["ID", "RESTIC HOST"]
+    });
+    for backup in stored {
+        let missing: Vec<&str> = backup.missing.iter().map(|item| &*item.name).collect();
+        let extent =
+            [if backup.partial { "partial" } else { "complete" }.into(), missing.join(", ")];
+        table.row(
+            [backup.id, backup.host]
+                .into_iter()
+                .chain(extent.into_iter().filter(|_| all))
+                .collect(),
+        );
+    }
     table.print()
 }
 

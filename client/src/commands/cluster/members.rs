@@ -22,7 +22,8 @@ pub struct RemoveArgs {
     /// Do not prompt for confirmation
     #[arg(long)]
     yes: bool,
-    /// Do not move replicated volumes first, and lose the writes since their last copy
+    /// Do not move replicated volumes first, and lose the writes since their last copy. Give up loaded
+    /// images that no other node can take
     #[arg(long)]
     force: bool,
 }

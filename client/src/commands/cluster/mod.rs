@@ -9,3 +9,4 @@ pub(super) mod nodes;
 pub(super) mod settings;
 pub(super) mod status;
 pub mod version;
+pub(super) mod what_if;

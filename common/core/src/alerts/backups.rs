@@ -1,10 +1,19 @@
 //! The alerts about scheduled backups.
 
 use super::{Alert, AlertKind, AlertSubject};
-use crate::model::{State, Time};
+use crate::model::{DataItem, State, Time};
 
 pub(super) fn alert(state: &State, now: Time) -> Option<Alert> {
     let backups = state.backups.as_ref()?;
+    if let Some(damage) = &backups.verification.damage {
+        let remedy = "repair it as `restic check --read-data` advises, or use a new repository. Then run `bramble backup run` \
+                      and `bramble backup verify`";
+        return Some(AlertSubject::Cluster.alert(
+            AlertKind::BackupFailed,
+            format!("the backup repository is damaged: {damage}"),
+            remedy,
+        ));
+    }
     if let Some(failure) = &backups.last_failure {
         let what = format!("the last backup failed: {}", failure.message);
         let remedy = "fix the cause, and run `bramble backup run`";
@@ -20,4 +29,31 @@ pub(super) fn alert(state: &State, now: Time) -> Option<Alert> {
         )
     };
     Some(AlertSubject::Cluster.alert(AlertKind::BackupOverdue, what, remedy))
+}
+
+/// Returns an alert for each path for which apps wait.
+pub(super) fn awaited_paths(state: &State) -> impl Iterator<Item = Alert> {
+    state.awaited_paths().filter(|path| state.apps_mounting(path).next().is_some()).map(|path| {
+        let item = DataItem::Path(path.clone());
+        AlertSubject::Cluster.alert(
+            AlertKind::VolumeUnavailable,
+            format!("{item} waits for its data from a backup"),
+            restore_remedy(state, &item),
+        )
+    })
+}
+
+pub(super) fn restore_remedy(state: &State, item: &DataItem) -> String {
+    if let Some(path) = item.path().filter(|path| state.agent_named(&path.node).is_none()) {
+        return format!("join a node, and run `bramble node replace {} NEW`", path.node);
+    }
+    let (record, flag) = (state.item_record(item), item.flag());
+    let source = match record.directory {
+        Some((at, directory)) if Some(at) > record.scheduled => format!(" '{directory}'"),
+        None if state.backups.is_none() => " DIRECTORY".into(),
+        _ => String::new(),
+    };
+    format!(
+        "run `bramble restore {flag}{source}`. To start without that data, run `bramble restore {flag} --skip-data`"
+    )
 }

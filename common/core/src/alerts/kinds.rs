@@ -105,15 +105,16 @@ alert_kinds! {
     /// A [replica](../guides/volumes.md#replicate-a-volume) is stale or unreachable, a copy is
     /// corrupt or unusable, no node can hold a missing copy, or replication could not be enabled.
     VolumeDegraded: "volume-degraded", Cluster, Short;
-    /// The owner of a replicated volume is unreachable or its disk has failed, or a volume waits for
-    /// its data from a backup.
+    /// The owner of a replicated volume is unreachable, has a failed disk or went back in time, or a volume or a
+    /// bound path waits for its data from a backup.
     VolumeUnavailable: "volume-unavailable", Cluster, Short;
     /// A node has data that its volume lacks: a `diverged` snapshot after a failover, or orphaned data
     /// with the volume's name.
     VolumeDiverged: "volume-diverged", Cluster, Immediate;
     /// A volume is set to [fail over automatically](../guides/volumes.md#automatic-failover), but cannot.
     FailoverBlocked: "failover-blocked", Cluster, Long;
-    /// The last [scheduled backup](../guides/backup-and-recovery.md#schedule-backups) failed.
+    /// The last [scheduled backup](../guides/backup-and-recovery.md#schedule-backups) failed or is partial, or its
+    /// repository is damaged.
     BackupFailed: "backup-failed", Cluster, Immediate;
     /// Two scheduled backups in a row are due, because the first has not finished or backups are paused.
     BackupOverdue: "backup-overdue", Cluster, Short;

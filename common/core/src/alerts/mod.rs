@@ -142,5 +142,6 @@ pub fn derived_alerts(state: &State, offers: &[Offer], now: Time) -> Vec<Alert> 
     alerts.extend(workloads::alerts(state, now));
     alerts.extend(routes::alerts(state, now));
     alerts.extend(backups::alert(state, now));
+    alerts.extend(backups::awaited_paths(state));
     alerts
 }

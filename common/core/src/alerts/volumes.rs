@@ -91,22 +91,37 @@ impl VolumeFacts<'_> {
                     .all(|(node, _)| in_sync(node) && !state.is_draining(node))
         };
         volume.node.as_ref().filter(|owner| !state.is_draining(owner))?;
-        let reason = failover_blocker(state, id, self.reports, self.voters)?;
+        let reason = failover_blocker(state, id, self.reports, self.voters)
+            .or_else(|| self.shortage(id, volume))?;
         let members = || state.moves_with(id).into_iter().filter_map(|id| state.volumes.get(id));
         (reason != NO_COPY || members().all(is_settled)).then_some(reason)
+    }
+
+    /// Describes a failover after which the volume's tasks would not fit.
+    fn shortage(self, id: &VolumeId, volume: &VolumeRecord) -> Option<String> {
+        volume.failover_after_ms()?;
+        let tasks = self.state.tasks_mounting(id);
+        let need = tasks
+            .fold(crate::model::Resources::default(), |sum, (_, task)| sum.plus(&task.resources));
+        let free = crate::scheduler::free_resources(self.state);
+        let fits = volume
+            .active_replicas()
+            .any(|(node, _)| free.get(node).is_some_and(|free| free.holds(&need)));
+        (!fits).then(|| "no node with a copy has the free CPU and memory for its tasks".into())
     }
 
     fn unavailable(self, id: &VolumeId, volume: &VolumeRecord) -> Option<Alert> {
         let Self { state, reports, now, .. } = self;
         if volume.awaits_restore {
-            let name = &volume.name;
-            return Some(AlertSubject::Volume(name.clone()).alert(
+            let subject = AlertSubject::Volume(volume.name.clone());
+            let remedy = super::backups::restore_remedy(
+                state,
+                &crate::model::DataItem::Volume(volume.name.clone()),
+            );
+            return Some(subject.alert(
                 Kind::VolumeUnavailable,
                 "it waits for its data from a backup",
-                format!(
-                    "repeat `bramble restore --all`, or run `bramble volume import {name}`. To start with an empty \
-                     volume, run `bramble volume rm --force {name}`"
-                ),
+                remedy,
             ));
         }
         let owner =

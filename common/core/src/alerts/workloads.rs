@@ -76,9 +76,10 @@ fn app_alert(state: &State, record: &AppRecord, problem: Problem<'_>) -> Alert {
             let node = state.agent_name(node);
             (Kind::AppDegraded, format!("instances are missing, because {node} is unreachable"))
         }
-        (Problem::Unschedulable, _) if state.missing_secrets(&record.app).is_empty() => {
-            (Kind::AppPending, "waiting for a node that can run it".into())
-        }
+        (Problem::Unschedulable, _) if state.missing_secrets(&record.app).is_empty() => (
+            Kind::AppPending,
+            awaited_data(state, record).unwrap_or("waiting for a node that can run it".into()),
+        ),
         (Problem::Unschedulable, _) => (Kind::AppPending, "waiting for a missing secret".into()),
         (Problem::AwaitingPromotion, _) => {
             remedy =
@@ -87,6 +88,20 @@ fn app_alert(state: &State, record: &AppRecord, problem: Problem<'_>) -> Alert {
         }
     };
     AlertSubject::App(record.app.id.clone()).alert(kind, what, remedy)
+}
+
+/// Describes a wait that no node could end, such as that for a backup or a restore.
+fn awaited_data(state: &State, record: &AppRecord) -> Option<String> {
+    use crate::model::VolumeConflict::{AwaitsRestore, Busy, Reverted};
+    let waiting = state.instances_of(&record.app.id).find(|instance| instance.is_waiting())?;
+    state.volume_conflicts(&record.app, waiting.reservation.as_ref()).into_values().find_map(
+        |ineligible| match ineligible {
+            crate::model::Ineligibility::Volume(
+                conflict @ (AwaitsRestore(_) | Busy { .. } | Reverted { .. }),
+            ) => Some(conflict.describe()),
+            _ => None,
+        },
+    )
 }
 
 fn missed_update(AppRecord { app, updates, .. }: &AppRecord) -> Option<Alert> {

@@ -1,9 +1,10 @@
 //! Lists what a full backup copies, how it does so, and what it leaves out.
 
-use super::BackupPlanError;
+use super::{ItemError, UndecidedCopies};
 use crate::model::{
-    AgentId, App, AppId, BackupOptions, ExternalSource, HostDirectory, LocalPaths, PlainVolumeCopy,
-    State, TaskId, TaskState, Volume, VolumeFormat, VolumeId, VolumeRecord, VolumeSource,
+    AgentId, App, AppId, BackupOptions, DataItem, ExternalSource, GroupId, HostDirectory,
+    LocalPaths, PAUSE_LIMIT_DEFAULT_MS, PlainVolumeCopy, State, TaskId, TaskState, VolumeFormat,
+    VolumeId, VolumeRecord,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,8 +14,9 @@ use std::path::Path;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackupPlan {
     pub hooks: Vec<Hook>,
-    pub volumes: Vec<VolumeSet>,
-    pub host_directories: Vec<DirectorySet>,
+    pub sets: Vec<CopySet>,
+    /// The items that make the backup partial.
+    pub unavailable: Vec<(PlannedItem, ItemError)>,
     /// Describes the data of apps that the backup does not contain.
     pub omitted: Vec<String>,
 }
@@ -28,27 +30,36 @@ pub struct Hook {
     pub command: String,
 }
 
-/// Volumes that are mounted together, and that are therefore copied during the same pause.
+/// Items of one node that are used together, and that are therefore copied during the same pause.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct VolumeSet {
+pub struct CopySet {
     pub agent_id: AgentId,
-    pub volumes: Vec<PlannedVolume>,
-}
-
-/// Host directories that are copied during the same pause, or one that is copied live.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DirectorySet {
-    pub agent_id: AgentId,
-    pub directories: BTreeSet<HostDirectory>,
-    /// The apps that stop for the copy.
-    pub paused: BTreeSet<AppId>,
+    pub items: Vec<PlannedItem>,
+    /// The apps and jobs that write to the items.
+    pub apps: BTreeSet<AppId>,
+    pub pause: Option<PauseTarget>,
+    pub pause_limit_ms: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlannedVolume {
-    pub id: VolumeId,
-    pub name: String,
+pub enum PauseTarget {
+    /// The users of this volume and of those mounted with it.
+    Volume(VolumeId),
+    Apps(BTreeSet<AppId>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlannedItem {
+    pub item: DataItem,
+    pub node: String,
+    pub project: Option<GroupId>,
     pub method: CopyMethod,
+}
+
+impl PlannedItem {
+    fn new(state: &State, item: DataItem, node: String, method: CopyMethod) -> Self {
+        Self { project: state.project_of_item(&item), item, node, method }
+    }
 }
 
 /// The consistency of a copy.
@@ -84,44 +95,17 @@ impl VolumeRecord {
 }
 
 /// # Errors
-/// The options name something that does not exist, a choice is missing, or data is out of reach.
-pub fn plan_backup(state: &State, options: &BackupOptions) -> Result<BackupPlan, BackupPlanError> {
-    let mut undecided = Vec::new();
-    let volumes = volume_sets(state, options, &mut undecided)?;
-    let mut plan = BackupPlan { volumes, ..BackupPlan::default() };
-    for directory in host_directories(state, options, &mut plan.omitted) {
-        let HostDirectory { node, path } = &directory;
-        let agent = state.agents.values().find(|agent| agent.name == *node);
-        let agent = agent.ok_or_else(|| BackupPlanError::UnknownNode {
-            node: node.clone(),
-            path: path.clone(),
-        })?;
-        if !agent.reachable {
-            return Err(BackupPlanError::PathUnreachable {
-                node: node.clone(),
-                path: path.clone(),
-            });
-        }
-        let mut paused = writers(state, &directory);
-        if !paused.is_empty() && options.plain_volumes.is_none() {
-            undecided.push(format!("{node}:{path}"));
-        }
-        paused.retain(|_| options.plain_volumes == Some(PlainVolumeCopy::Pause));
-        if state.tasks_on(&agent.id).any(|(instance, _)| paused.contains(&instance.app_id)) {
-            check_resumable(state, &agent.id, path)?;
-        }
-        let mut set =
-            DirectorySet { agent_id: agent.id.clone(), directories: [directory].into(), paused };
-        // An app stops only once, so that its paths are saved as of the same moment.
-        let own = set.paused.clone();
-        for other in plan.host_directories.extract_if(.., |other| !other.paused.is_disjoint(&own)) {
-            set.directories.extend(other.directories);
-            set.paused.extend(other.paused);
-        }
-        plan.host_directories.push(set);
+/// Neither the options nor the labels say how to copy some data.
+pub fn plan_backup(state: &State, options: &BackupOptions) -> Result<BackupPlan, UndecidedCopies> {
+    let mut planner =
+        Planner { state, options, plan: BackupPlan::default(), undecided: Vec::new() };
+    planner.add_volumes();
+    for directory in host_directories(state, options, &mut planner.plan.omitted) {
+        planner.add_path(&directory);
     }
+    let Planner { mut plan, undecided, .. } = planner;
     if !undecided.is_empty() {
-        return Err(BackupPlanError::Undecided(undecided));
+        return Err(UndecidedCopies(undecided));
     }
     let excluded = options.exclude.iter().filter(|name| state.volume_named(name).is_some());
     plan.omitted.extend(excluded.map(|name| format!("the volume {name}, which was excluded")));
@@ -144,8 +128,7 @@ fn unmounted_paths(state: &State) -> BTreeSet<String> {
         let removed = spec.services.iter().filter(|(id, _)| !state.apps.contains_key(*id));
         omitted.extend(removed.flat_map(|(_, service)| &service.pin).map(|node| {
             format!(
-                "any bound paths on {node} of the services of {} that are down. To include them, use `stop` \
-                 instead of `down`",
+                "any bound paths on {node} of the services of {} that are down. Their last backup is kept",
                 spec.name
             )
         }));
@@ -159,16 +142,8 @@ fn host_directories(
     options: &BackupOptions,
     omitted: &mut Vec<String>,
 ) -> BTreeSet<HostDirectory> {
-    let bound = state.apps.values().flat_map(|record| {
-        let node = record.app.pinned_node();
-        record
-            .app
-            .bound_paths()
-            .filter_map(move |path| Some(HostDirectory { node: node?.into(), path: path.into() }))
-    });
     let mut all = options.host_directories.clone();
-    // A parent sorts before its children.
-    for directory in bound.collect::<BTreeSet<_>>() {
+    for directory in state.bound_directories().into_keys() {
         let (HostDirectory { node, path }, is_below) =
             (&directory, |parent: &String| Path::new(&directory.path).starts_with(parent));
         if all.iter().any(|parent| parent.node == *node && is_below(&parent.path)) {
@@ -193,80 +168,168 @@ fn writers(state: &State, HostDirectory { node, path }: &HostDirectory) -> BTree
         .collect()
 }
 
-/// Adds the volumes to `undecided` that need a choice between `--pause` and `--live`.
-fn volume_sets(
-    state: &State,
-    options: &BackupOptions,
-    undecided: &mut Vec<String>,
-) -> Result<Vec<VolumeSet>, BackupPlanError> {
-    let is_included =
-        |volume: &VolumeRecord| volume.has_data() && !options.exclude.contains(&volume.name);
-    let (users, mut planned) = (state.apps_by_volume(), BTreeSet::new());
-    let has_app = |volume: &VolumeRecord| {
-        volume.instance_of.as_ref().is_some_and(|app| state.apps.contains_key(app))
-    };
-    let mut sets = Vec::new();
-    for (id, volume) in state.volumes.iter() {
-        let Some(owner) =
-            volume.node.as_ref().filter(|_| is_included(volume) && !planned.contains(id))
-        else {
-            continue;
+struct Planner<'a> {
+    state: &'a State,
+    options: &'a BackupOptions,
+    plan: BackupPlan,
+    /// The items that need a choice between `--pause` and `--live`.
+    undecided: Vec<String>,
+}
+
+impl Planner<'_> {
+    /// Returns how the data of some apps is copied. It is paused if any of them needs that.
+    fn choice(&self, apps: &BTreeSet<AppId>) -> Option<PlainVolumeCopy> {
+        let label = |id| self.state.apps.get(id)?.app.policy().backup_copy();
+        let choices = apps.iter().map(|id| label(id).or(self.options.plain_volumes));
+        let strictest = choices
+            .max_by_key(|choice| (*choice == Some(PlainVolumeCopy::Pause), choice.is_none()));
+        strictest.unwrap_or(self.options.plain_volumes)
+    }
+
+    fn add_set(
+        &mut self,
+        agent_id: &AgentId,
+        items: Vec<PlannedItem>,
+        apps: BTreeSet<AppId>,
+        pause: Option<PauseTarget>,
+    ) {
+        let limits = apps
+            .iter()
+            .filter_map(|id| self.state.apps.get(id)?.app.policy().backup_pause_limit_ms());
+        let pause_limit_ms = limits.min().unwrap_or(PAUSE_LIMIT_DEFAULT_MS);
+        self.plan.sets.push(CopySet {
+            agent_id: agent_id.clone(),
+            items,
+            apps,
+            pause,
+            pause_limit_ms,
+        });
+    }
+
+    fn check_node(&self, agent_id: &AgentId, stops_tasks: bool) -> Result<(), ItemError> {
+        let name = self.state.agent_name(agent_id);
+        if !self.state.is_reachable(agent_id) {
+            return Err(ItemError::Unreachable(name));
+        }
+        if stops_tasks && self.state.is_draining(agent_id) {
+            return Err(ItemError::Drained(name));
+        }
+        Ok(())
+    }
+
+    fn add_path(&mut self, directory: &HostDirectory) {
+        let (state, item) = (self.state, DataItem::Path(directory.clone()));
+        let mut apps = writers(state, directory);
+        let choice = if apps.is_empty() { Some(PlainVolumeCopy::Live) } else { self.choice(&apps) };
+        self.undecided.extend(choice.is_none().then(|| item.to_string()));
+        let pauses = choice == Some(PlainVolumeCopy::Pause);
+        let method = if pauses { CopyMethod::Paused } else { CopyMethod::Live };
+        let planned = PlannedItem::new(state, item, directory.node.clone(), method);
+        let Some(agent) = state.agent_named(&directory.node) else {
+            return self
+                .plan
+                .unavailable
+                .push((planned, ItemError::UnknownNode(directory.node.clone())));
         };
-        let members =
-            state.moves_with(id).into_iter().filter_map(|id| state.volumes.get_key_value(id));
-        let members: Vec<_> = members.filter(|(_, volume)| is_included(volume)).collect();
-        // Two snapshots are not taken at the same instant.
-        let pauses = options.plain_volumes == Some(PlainVolumeCopy::Pause)
-            && (members.len() > 1 || volume.format != VolumeFormat::Btrfs);
-        let mut set = VolumeSet { agent_id: owner.clone(), volumes: Vec::new() };
-        for (id, volume) in members {
-            check_available(state, volume, owner)?;
-            if pauses && state.tasks_mounting(id).next().is_some() {
-                check_resumable(state, owner, &volume.name)?;
+        let overlaps = |other: &HostDirectory| {
+            other.node == directory.node
+                && (other.contains(&directory.path) || directory.contains(&other.path))
+        };
+        if state.awaited_paths().any(overlaps) {
+            return self.plan.unavailable.push((planned, ItemError::AwaitsRestore));
+        }
+        let is_running =
+            state.tasks_on(&agent.id).any(|(instance, _)| apps.contains(&instance.app_id));
+        if let Err(error) = self.check_node(&agent.id, pauses && is_running) {
+            return self.plan.unavailable.push((planned, error));
+        }
+        // An app stops only once, so that its paths are saved as of the same moment.
+        let (own, mut items) = (apps.clone(), Vec::new());
+        let shares_pause = |set: &mut CopySet| {
+            pauses && matches!(&set.pause, Some(PauseTarget::Apps(apps)) if !apps.is_disjoint(&own))
+        };
+        for other in self.plan.sets.extract_if(.., shares_pause) {
+            items.extend(other.items);
+            apps.extend(other.apps);
+        }
+        items.push(planned);
+        self.add_set(&agent.id, items, apps.clone(), pauses.then_some(PauseTarget::Apps(apps)));
+    }
+
+    fn add_volumes(&mut self) {
+        let (state, options) = (self.state, self.options);
+        let is_included = |volume: &VolumeRecord| {
+            (volume.has_data() || volume.awaits_restore) && !options.exclude.contains(&volume.name)
+        };
+        let (users, mut visited) = (state.apps_by_volume(), BTreeSet::new());
+        for (first, volume) in state.volumes.iter().filter(|(_, volume)| is_included(volume)) {
+            if visited.contains(first) {
+                continue;
             }
+            let members = state
+                .moves_with(first)
+                .into_iter()
+                .filter_map(|id| state.volumes.get_key_value(id));
+            let members: Vec<_> = members.filter(|(_, volume)| is_included(volume)).collect();
+            visited.extend(members.iter().map(|(id, _)| *id));
+            // An app that is scaled to zero can start during the copy.
+            let parked = members
+                .iter()
+                .filter_map(|(_, volume)| volume.instance_of.as_ref())
+                .filter(|app| state.apps.contains_key(*app));
+            let active = members.iter().filter_map(|(id, _)| users.get(id)).flatten().copied();
+            self.add_volume_set(
+                volume.node.as_ref(),
+                &members,
+                active.chain(parked).cloned().collect(),
+            );
+        }
+    }
+
+    fn add_volume_set(
+        &mut self,
+        owner: Option<&AgentId>,
+        members: &[(&VolumeId, &VolumeRecord)],
+        apps: BTreeSet<AppId>,
+    ) {
+        let (state, choice) = (self.state, self.choice(&apps));
+        // Two snapshots are not taken at the same instant.
+        let is_one_snapshot =
+            matches!(members, [(_, volume)] if volume.format == VolumeFormat::Btrfs);
+        let pauses = choice == Some(PlainVolumeCopy::Pause) && !is_one_snapshot;
+        let is_running = members.iter().any(|(id, _)| state.tasks_mounting(id).next().is_some());
+        let (node, mut items) =
+            (owner.map(|id| state.agent_name(id)).unwrap_or_default(), Vec::new());
+        for (_, volume) in members {
             let method = match volume.format {
                 _ if pauses => CopyMethod::Paused,
                 VolumeFormat::Btrfs => CopyMethod::Snapshot,
-                // An app that is scaled to zero can start during the copy.
-                VolumeFormat::Directory if users.contains_key(id) || has_app(volume) => {
-                    CopyMethod::Live
-                }
-                VolumeFormat::Directory => CopyMethod::Unused,
+                VolumeFormat::Directory if apps.is_empty() => CopyMethod::Unused,
+                VolumeFormat::Directory => CopyMethod::Live,
             };
-            if method == CopyMethod::Live && options.plain_volumes.is_none() {
-                undecided.push(volume.name.clone());
+            self.undecided.extend(
+                (method == CopyMethod::Live && choice.is_none()).then(|| volume.name.clone()),
+            );
+            let planned = PlannedItem::new(
+                state,
+                DataItem::Volume(volume.name.clone()),
+                node.clone(),
+                method,
+            );
+            let checked = match owner.filter(|_| !volume.awaits_restore) {
+                None => Err(ItemError::AwaitsRestore),
+                Some(_) if volume.is_reverted => Err(ItemError::Reverted),
+                Some(owner) => self.check_node(owner, pauses && is_running),
+            };
+            match checked {
+                Ok(()) => items.push(planned),
+                Err(error) => self.plan.unavailable.push((planned, error)),
             }
-            planned.insert(id);
-            set.volumes.push(PlannedVolume { id: id.clone(), name: volume.name.clone(), method });
         }
-        sets.push(set);
+        if let Some((owner, (id, _))) = owner.zip(members.first()).filter(|_| !items.is_empty()) {
+            self.add_set(owner, items, apps, pauses.then(|| PauseTarget::Volume((*id).clone())));
+        }
     }
-    Ok(sets)
-}
-
-fn check_available(
-    state: &State,
-    volume: &VolumeRecord,
-    owner: &AgentId,
-) -> Result<(), BackupPlanError> {
-    if volume.awaits_restore {
-        return Err(BackupPlanError::AwaitsRestore(volume.name.clone()));
-    }
-    if state.is_reachable(owner) {
-        return Ok(());
-    }
-    Err(BackupPlanError::VolumeUnreachable {
-        volume: volume.name.clone(),
-        node: state.agent_name(owner),
-    })
-}
-
-/// Fails if the tasks that stop for the copy of `item` could not start again.
-fn check_resumable(state: &State, node: &AgentId, item: &str) -> Result<(), BackupPlanError> {
-    if !state.is_draining(node) {
-        return Ok(());
-    }
-    Err(BackupPlanError::Drained { item: item.into(), node: state.agent_name(node) })
 }
 
 fn add_hooks(state: &State, app: &App, plan: &mut BackupPlan) {
@@ -296,19 +359,9 @@ fn outside_data(state: &State, app: &App, options: &BackupOptions) -> Vec<String
             _ => None,
         })
         .collect();
-    let of_app = volumes().filter_map(|volume| match volume {
-        Volume::Host { host_path, .. } => Some(host_path),
-        _ => None,
-    });
-    let of_pod =
-        app.pod.iter().flat_map(|pod| &pod.volumes).filter_map(|volume| match &volume.source {
-            VolumeSource::Host(path) => Some(path),
-            _ => None,
-        });
     let tasks = state.instances_of(&app.id).filter_map(|instance| instance.task.as_ref());
     let nodes: BTreeSet<String> = tasks.map(|task| state.agent_name(&task.agent_id)).collect();
-    // A relative path is in the task's sandbox.
-    for path in of_app.chain(of_pod).filter(|path| path.starts_with('/')) {
+    for path in app.host_paths() {
         let saved = options
             .host_directories
             .iter()

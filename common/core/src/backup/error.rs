@@ -4,42 +4,30 @@ use crate::command::Rejection;
 use crate::model::VolumeConflict;
 use thiserror::Error;
 
+/// Why a backup cannot copy one item.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum BackupPlanError {
-    #[error("cannot back up {node}:{path}: no agent is named {node}")]
-    UnknownNode { node: String, path: String },
+pub enum ItemError {
+    #[error("no agent is named {0}. Run `bramble node replace {0} NEW`, or leave the path out")]
+    UnknownNode(String),
+    #[error("{0} is unreachable. Start or replace that node")]
+    Unreachable(String),
+    #[error("it still waits for its data from a backup. Finish that restore")]
+    AwaitsRestore,
+    #[error("its data went back in time. See `bramble doctor`")]
+    Reverted,
     #[error(
-        "cannot back up {node}:{path}: {node} is unreachable. Start that node, or leave the path out"
+        "its apps could not start again after a pause, because {0} is drained. Run `bramble node undrain {0}`, or stop them first"
     )]
-    PathUnreachable { node: String, path: String },
-    #[error(
-        "cannot back up the volume {volume}: {node} is unreachable. Start that node, or add --exclude {volume}"
-    )]
-    VolumeUnreachable { volume: String, node: String },
-    #[error(
-        "cannot back up the volume {0}: it still waits for its data from a backup. Finish that restore, or add \
-         --exclude {0}"
-    )]
-    AwaitsRestore(String),
-    #[error(
-        "cannot pause the apps of {item}: they could not start again, because {node} is drained. Run \
-         `bramble node undrain {node}`, stop them first, or add --exclude {item}"
-    )]
-    Drained { item: String, node: String },
-    #[error(
-        "these volumes are in use and have no snapshots: {}. Add --pause to stop their apps during the \
-         copy, or --live to copy them while the apps write, which can corrupt the copy of a database",
-        .0.join(", ")
-    )]
-    Undecided(Vec<String>),
+    Drained(String),
 }
 
-impl BackupPlanError {
-    /// Whether the same options can succeed later, without a change by the user.
-    pub fn is_retryable(&self) -> bool {
-        matches!(self, Self::PathUnreachable { .. } | Self::VolumeUnreachable { .. })
-    }
-}
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error(
+    "these volumes are in use and have no snapshots: {}. Add --pause to stop their apps during the \
+     copy, or --live to copy them while the apps write, which can corrupt the copy of a database",
+    .0.join(", ")
+)]
+pub struct UndecidedCopies(pub Vec<String>);
 
 /// Each of these needs a change to the request or to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

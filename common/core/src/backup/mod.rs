@@ -5,9 +5,8 @@ mod error;
 mod placement;
 mod restore;
 
-pub use contents::{
-    BackupPlan, CopyMethod, DirectorySet, Hook, PlannedVolume, VolumeSet, plan_backup,
-};
-pub use error::{BackupPlanError, RestorePlanError};
+pub use contents::{BackupPlan, CopyMethod, CopySet, Hook, PauseTarget, PlannedItem, plan_backup};
+pub use error::{ItemError, RestorePlanError, UndecidedCopies};
 pub use placement::RestoreRequest;
+pub(crate) use placement::repin;
 pub use restore::{RestorePlan, plan_restore};

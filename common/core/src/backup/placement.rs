@@ -5,6 +5,7 @@ use crate::model::{Agent, AgentId, App, Operator, State, VolumeId, VolumeRecord}
 use crate::scheduler::{AgentFit, free_resources, storage_conflict};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 #[derive(Default)]
 pub struct RestoreRequest {
@@ -69,14 +70,13 @@ pub(super) fn successors<'a>(
 }
 
 /// Changes the constraints that pin an app to an old node, so that they name its successor.
-pub(super) fn repin(app: &mut App, successors: &Successors<'_>) {
-    let pins = app.constraints.iter_mut().filter(|rule| {
-        matches!(rule.field.as_str(), "hostname" | "@hostname")
-            && matches!(rule.operator, Operator::Cluster | Operator::Is | Operator::Like)
-    });
-    for value in pins.filter_map(|rule| rule.value.as_mut()) {
-        if let Some(new) = successors.get(value.as_str()) {
-            value.clone_from(&new.name);
+pub(crate) fn repin(app: &mut Arc<App>, successor: impl Fn(&str) -> Option<String>) {
+    for at in 0..app.constraints.len() {
+        let rule = &app.constraints[at];
+        let is_pin = matches!(rule.field.as_str(), "hostname" | "@hostname")
+            && matches!(rule.operator, Operator::Cluster | Operator::Is | Operator::Like);
+        if let Some(new) = rule.value.as_deref().filter(|_| is_pin).and_then(&successor) {
+            Arc::make_mut(app).constraints[at].value = Some(new);
         }
     }
 }

@@ -27,10 +27,23 @@ pub struct RestorePlan {
 }
 
 impl State {
+    fn awaits_any_restore(&self) -> bool {
+        self.volumes.values().any(|volume| volume.awaits_restore)
+            || self.awaited_paths().next().is_some()
+    }
+
     /// Checks that the cluster is empty, or that it is being restored from the same backup.
     pub(crate) fn check_restorable(&self, backup: &str) -> Result<(), Rejection> {
         match &self.restore {
             Some(restore) if restore.backup == backup => return Ok(()),
+            // Another backup of the same cluster can supply the data that is still missing.
+            Some(restore)
+                if self.supports(crate::level::NODE_LOSS)
+                    && restore.backup.split(' ').next() == backup.split(' ').next()
+                    && (!restore.has_all_records || self.awaits_any_restore()) =>
+            {
+                return Ok(());
+            }
             // Its agents may still be deleting volumes with the same IDs.
             Some(_) => return Err(Rejection::RestoredBefore),
             None => {}
@@ -97,8 +110,16 @@ pub fn plan_restore(
             .or((!is_finished).then_some(&**volume)),
         _ => None,
     });
-    let pending_volumes =
-        planned.filter(|volume| volume.awaits_restore).map(|volume| volume.name.clone()).collect();
+    let only_here =
+        state.volumes.values().filter(|volume| saved.volume_named(&volume.name).is_none());
+    let pending_volumes = planned
+        .chain(only_here)
+        .filter(|volume| volume.awaits_restore)
+        .map(|volume| volume.name.clone())
+        .collect();
+    if state.restore.as_ref().is_some_and(|restore| restore.backup != request.backup) {
+        warnings.push("what was restored from another backup stays as it is. `bramble restore --project` replaces a project's data".into());
+    }
     for app in saved.apps.values().map(|record| &record.app).filter(|app| app.instances > 0) {
         if !target.agents.values().any(|agent| placement::meets_constraints(&target, agent, app)) {
             warnings.push(format!(
@@ -198,6 +219,7 @@ fn adapt_definitions(saved: &mut State, successors: &Successors<'_>) -> Vec<Stri
         saved.apps.keys().filter_map(|id| Some((id.clone(), saved.staged_rollout(id)?.stable)));
     let stable: BTreeMap<_, _> = stable.collect();
     let mut warnings = Vec::new();
+    let successor = |old: &str| Some(successors.get(old)?.name.clone());
     for (id, record) in &mut saved.apps {
         if let Some(at) =
             record.versions.iter().position(|app| Some(&app.version) == stable.get(id))
@@ -209,11 +231,11 @@ fn adapt_definitions(saved: &mut State, successors: &Successors<'_>) -> Vec<Stri
             ));
         }
         for app in record.versions.iter_mut().chain([&mut record.app]) {
-            placement::repin(Arc::make_mut(app), successors);
+            placement::repin(app, successor);
         }
     }
     for record in saved.jobs.values_mut() {
-        placement::repin(Arc::make_mut(&mut Arc::make_mut(record).job.app), successors);
+        placement::repin(&mut Arc::make_mut(record).job.app, successor);
     }
     warnings
 }
@@ -283,7 +305,7 @@ impl Workloads<'_> {
             node: self.owners.get(id).map(|owner| owner.id.clone()),
             format: if saved.needs_btrfs() { VolumeFormat::Btrfs } else { VolumeFormat::Directory },
             epoch: saved.epoch.saturating_add(EPOCH_JUMP),
-            awaits_restore: saved.has_data(),
+            awaits_restore: saved.has_data() || saved.awaits_restore,
             last_move: None,
             backed_up_at: None,
             ..volume
@@ -291,7 +313,8 @@ impl Workloads<'_> {
     }
 
     fn reservation(&self, saved: &Reservation) -> Option<Reservation> {
-        let has_owner = saved.volume_ids().any(|id| self.owners.contains_key(id));
+        let has_owner = saved.volume_ids().any(|id| self.owners.contains_key(id))
+            || self.saved.is_unplaced(saved);
         has_owner.then(|| Reservation { volumes: saved.volumes.clone(), ..Reservation::default() })
     }
 

@@ -1,9 +1,10 @@
 //! The commands that schedule backups and restore a full backup.
 
 use crate::model::{
-    AgentId, AgentSettings, AppRecord, BackupSettings, ClusterSettings, GroupId, GroupRecord,
-    ImageName, Instance, JobRecord, KeyRecord, NetworkRecord, ProjectRecord, RestoreRecord,
-    RoleSettings, SpaceId, Time, User, VolumeId, VolumeRecord,
+    AgentId, AgentSettings, AppRecord, BackupOptions, BackupSettings, ClusterSettings, DataItem,
+    GroupId, GroupRecord, ImageName, Instance, ItemRecord, JobRecord, KeyRecord, NetworkRecord,
+    ProjectRecord, RestoreRecord, RoleSettings, SpaceId, Time, User, Verification, VolumeId,
+    VolumeRecord,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -33,6 +34,25 @@ pub enum BackupChange {
         restore: RestoreRecord,
         records: Vec<RestoredRecord>,
     },
+    /// Records the items of a complete or partial backup. This and the next changes require [`crate::level::NODE_LOSS`].
+    Saved {
+        started_at: Time,
+        /// `None` for a scheduled backup.
+        directory: Option<String>,
+        options: BackupOptions,
+        items: Vec<(DataItem, Vec<crate::model::PathGrant>)>,
+    },
+    Verified(Verification),
+    /// Stops the tasks that mount a path, until it is released.
+    Hold(crate::model::HostDirectory),
+    /// Lets tasks use an item with the data that it has now.
+    Release(DataItem),
+    /// Gives `new` the pins and the data of the lost node named `old`, which may have been removed already.
+    ReplaceNode {
+        old: String,
+        old_id: Option<AgentId>,
+        new: AgentId,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,4 +79,6 @@ pub enum RestoredRecord {
     Job(Arc<JobRecord>),
     Schedule(Box<BackupSettings>),
     Project(GroupId, Arc<ProjectRecord>),
+    /// Requires [`crate::level::NODE_LOSS`].
+    Item(DataItem, ItemRecord),
 }

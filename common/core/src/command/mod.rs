@@ -553,8 +553,8 @@ pub enum Rejection {
     )]
     NotEmpty(String),
     #[error(
-        "this cluster was restored from another backup. Name that backup to resume, or reinstall the \
-         nodes to start again"
+        "this cluster was restored from another backup. To replace its data with that of this one, use \
+         --node, --project, --volume or --path instead of --all"
     )]
     RestoredBefore,
     #[error(transparent)]

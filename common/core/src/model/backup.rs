@@ -48,7 +48,27 @@ pub struct BackupSchedule {
     pub last_success: Option<Time>,
     /// The failure of the last attempt.
     pub last_failure: Option<BackupFailure>,
+    #[serde(default, skip_serializing_if = "Verification::is_default")]
+    pub verification: Verification,
 }
+
+/// The results of reading a repository back.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verification {
+    /// The number of checks so far, which selects the next part.
+    pub count: u64,
+    /// Stays until a check of all data succeeds.
+    pub damage: Option<String>,
+}
+
+impl Verification {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// How long a backup may keep apps stopped, unless their labels say otherwise, in milliseconds.
+pub const PAUSE_LIMIT_DEFAULT_MS: u64 = 2 * 60 * 60 * 1000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSettings {

@@ -2,6 +2,7 @@
 
 mod affinity;
 mod backup;
+mod backup_item;
 pub(crate) mod calendar;
 mod compat;
 mod deployment;
@@ -31,6 +32,7 @@ mod volumes;
 
 pub use affinity::*;
 pub use backup::*;
+pub use backup_item::*;
 pub use deployment::*;
 pub use framework::*;
 pub use group::*;

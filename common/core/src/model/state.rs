@@ -123,6 +123,8 @@ pub struct State {
     pub backups: Option<super::BackupSchedule>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<super::RestoreRecord>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub backup_items: BTreeMap<super::DataItem, super::ItemRecord>,
     /// Compose projects, by their group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub projects: BTreeMap<GroupId, Arc<super::ProjectRecord>>,

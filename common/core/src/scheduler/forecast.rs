@@ -216,7 +216,7 @@ fn unused_reservations<'a>(
         .filter(|r| state.fits(r, app))
 }
 
-fn return_resources(offers: &mut [Offer], instances: &[&Instance]) {
+pub(crate) fn return_resources(offers: &mut [Offer], instances: &[&Instance]) {
     for task in instances.iter().filter_map(|i| i.task.as_ref()) {
         let Some(offer) = offers.iter_mut().find(|o| o.agent_id == task.agent_id) else { continue };
         offer.free = offer.free.plus(&task.resources);

@@ -17,6 +17,7 @@ mod volumes;
 pub use crate::command::InstancePlacement;
 pub(crate) use capacity_plan::{AgentFit, CapacityPlan};
 pub(crate) use constraint::field_value;
+pub(crate) use forecast::return_resources;
 pub use forecast::{
     Forecast, INSTANCES_CONSIDERED_MAX, forecast, forecast_pending, forecast_project,
 };

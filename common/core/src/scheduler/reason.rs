@@ -368,6 +368,7 @@ impl VolumeConflict {
             Self::Writer { volume, app } => {
                 format!("{app} is stopping, and still writes to volume {volume}")
             }
+            Self::AwaitsRestore(item) => format!("{item} waits for its data from a backup"),
             Self::Reverted { volume } => format!("volume {volume} went back in time"),
             Self::NoBtrfs { reason } => format!("replicated volumes are unavailable: {reason}"),
             Self::NoSpace { need_bytes, free_bytes } => {
@@ -392,6 +393,10 @@ impl VolumeConflict {
                 "wait, or see bramble backup status".into()
             }
             Self::Busy { volume, .. } => format!("wait, or see bramble volume inspect {volume}"),
+            Self::AwaitsRestore(item) => {
+                format!("bramble restore {}, or see bramble doctor", item.flag())
+            }
+            Self::Reverted { volume } => format!("bramble volume failover {volume}"),
             Self::Writer { .. } => "wait until its tasks have exited".into(),
             Self::NoBtrfs { .. } => format!("install btrfs-progs and the btrfs module on {host}"),
             Self::NoSpace { .. } => {

@@ -3,8 +3,8 @@
 use super::AgentFit;
 use crate::level;
 use crate::model::{
-    Agent, AgentId, App, Goal, Ineligibility, LABEL_REPLICATION, Reservation, Resources, State,
-    VolumeConflict, VolumeId, VolumeRecord, loop_file_bytes,
+    Agent, AgentId, App, DataItem, Goal, Ineligibility, LABEL_REPLICATION, Reservation, Resources,
+    State, VolumeConflict, VolumeId, VolumeRecord, loop_file_bytes,
 };
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -16,14 +16,19 @@ impl State {
         app: &App,
         reservation: Option<&Reservation>,
     ) -> BTreeMap<AgentId, Ineligibility> {
-        let Some(needs) = VolumeNeeds::of(self, app, reservation) else { return BTreeMap::new() };
+        let awaited =
+            self.awaited_paths().filter(|path| path.is_mounted_by(app)).filter_map(|path| {
+                let conflict = VolumeConflict::AwaitsRestore(DataItem::Path(path.clone()));
+                Some((self.agent_named(&path.node)?.id.clone(), Ineligibility::Volume(conflict)))
+            });
+        let Some(needs) = VolumeNeeds::of(self, app, reservation) else { return awaited.collect() };
         let free = LazyCell::new(|| free_resources(self));
         let conflict = |agent: &Agent| {
             let free_bytes = || free.get(&agent.id).map_or(0, |free| free.disk_bytes);
             let conflict = needs.conflict(self, agent, free_bytes)?;
             Some((agent.id.clone(), Ineligibility::Volume(conflict)))
         };
-        self.agents.values().filter_map(conflict).collect()
+        self.agents.values().filter_map(conflict).chain(awaited).collect()
     }
 }
 
@@ -150,8 +155,11 @@ fn busy(volumes: &[&VolumeRecord]) -> Option<VolumeConflict> {
         if volume.is_reverted {
             return Some(VolumeConflict::Reverted { volume: volume.name.clone() });
         }
+        if volume.awaits_restore {
+            return Some(VolumeConflict::AwaitsRestore(DataItem::Volume(volume.name.clone())));
+        }
         let stopping = volume.operation.as_ref().filter(|operation| operation.stops_tasks);
-        let operation = if volume.awaits_restore { "restore" } else { stopping?.kind.name() };
+        let operation = stopping?.kind.name();
         Some(VolumeConflict::Busy { volume: volume.name.clone(), operation })
     })
 }

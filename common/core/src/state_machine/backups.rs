@@ -1,10 +1,13 @@
 //! Records scheduled backups, and adds the records of a full backup to the state.
 
-use super::networks;
+use super::{instances, lost_node, networks};
 use crate::command::{BackupChange, Rejection, RestoredRecord};
 use crate::event::Event;
 use crate::level;
-use crate::model::{BackupFailure, BackupSchedule, BackupSettings, RestoreRecord, State, Time};
+use crate::model::{
+    BackupFailure, BackupOptions, BackupSchedule, BackupSettings, DataItem, ItemRecord, PathGrant,
+    RestoreRecord, State, Time,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -29,8 +32,67 @@ pub(super) fn change(state: &mut State, change: &BackupChange) -> Result<Vec<Eve
             }
         }
         BackupChange::Restore { restore, records } => add_records(state, restore, records)?,
+        BackupChange::Saved { started_at, directory, options, items } => {
+            record_saved(state, (*started_at, directory.as_ref()), options, items)
+        }
+        BackupChange::Verified(result) => {
+            state.backups.as_mut().ok_or(Rejection::NoBackupSchedule)?.verification = result.clone()
+        }
+        BackupChange::Hold(directory) => {
+            state
+                .backup_items
+                .entry(DataItem::Path(directory.clone()))
+                .or_default()
+                .awaits_restore = true;
+            return Ok(instances::decommission(state, &state.instances_mounting(directory)));
+        }
+        BackupChange::Release(item) => release(state, item),
+        BackupChange::ReplaceNode { old, old_id, new } => {
+            return lost_node::replace(state, (old, old_id.as_ref()), new);
+        }
     }
     Ok(Vec::new())
+}
+
+fn record_saved(
+    state: &mut State,
+    (at, directory): (Time, Option<&String>),
+    options: &BackupOptions,
+    items: &[(DataItem, Vec<PathGrant>)],
+) {
+    let existing = state.data_items(options);
+    let set = |record: &mut ItemRecord, at: Option<Time>| match directory {
+        Some(directory) => record.directory = at.map(|at| (at, directory.clone())),
+        None => record.scheduled = at,
+    };
+    for (item, grants) in items {
+        let project = item.path().and_then(|_| state.project_of_item(item));
+        let record = state.backup_items.entry(item.clone()).or_default();
+        (record.project, record.grants) = (project, grants.clone());
+        set(record, Some(at));
+        if let (DataItem::Volume(name), None) = (item, directory)
+            && let Some(id) = state.volume_named(name).map(|(id, _)| id.clone())
+        {
+            state.volumes.update(&id, |volume| volume.backed_up_at = Some(at));
+        }
+    }
+    state.backup_items.retain(|item, record| {
+        if existing.contains(item) {
+            return true;
+        }
+        // Backups of the other kind may still name a host directory.
+        set(record, None);
+        item.path().is_some() && record.project.is_none() && record.saved_at().is_some()
+    });
+}
+
+fn release(state: &mut State, item: &DataItem) {
+    state.backup_items.entry(item.clone()).and_modify(|record| record.awaits_restore = false);
+    if let DataItem::Volume(name) = item
+        && let Some(id) = state.volume_named(name).map(|(id, _)| id.clone())
+    {
+        state.volumes.update(&id, |volume| volume.awaits_restore = false);
+    }
 }
 
 fn schedule(state: &mut State, settings: &BackupSettings, date: Time) {
@@ -46,12 +108,14 @@ fn schedule(state: &mut State, settings: &BackupSettings, date: Time) {
         }
         None => {
             state.volumes.values_mut().for_each(|volume| volume.backed_up_at = None);
+            state.backup_items.values_mut().for_each(|record| record.scheduled = None);
             state.backups = Some(BackupSchedule {
                 settings: settings.clone(),
                 handled_until: date,
                 request: None,
                 last_success: None,
                 last_failure: None,
+                verification: <_>::default(),
             });
         }
     }
@@ -111,6 +175,7 @@ fn add(state: &mut State, record: &RestoredRecord) {
         }
         RestoredRecord::KeyIndex(index) => state.kv.skip_to(state.kv.next_index().max(*index)),
         RestoredRecord::Project(id, project) => add_missing(&mut state.projects, id, project),
+        RestoredRecord::Item(item, record) => add_missing(&mut state.backup_items, item, record),
         RestoredRecord::Group(id, group) => add_missing(&mut state.groups, id, group),
         RestoredRecord::Volume(id, volume)
             if state.volume_named(&volume.name).is_none() && !state.volumes.contains_key(id) =>

@@ -20,6 +20,7 @@ mod groups;
 mod images;
 mod instances;
 mod jobs;
+mod lost_node;
 mod membership;
 mod networks;
 mod projects;

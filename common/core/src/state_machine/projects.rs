@@ -280,6 +280,7 @@ fn remove_secrets(state: &mut State, id: &GroupId) {
 }
 
 fn remove(state: &mut State, id: &GroupId) {
+    state.backup_items.retain(|_, record| record.project.as_ref() != Some(id));
     remove_secrets(state, id);
     for revision in &state.projects.remove(id).unwrap_or_default().revisions {
         release_contents(state, id, revision.contents);

@@ -1,5 +1,6 @@
 //! Removes nodes, and replaces the keys that a removed node knew.
 
+use super::lost_node::{self, Awaited};
 use super::membership::rotate_token;
 use super::{instances, networks, retention, volume_owners};
 use crate::command::Rejection;
@@ -40,6 +41,11 @@ pub(super) fn remove_node(
         cluster.rotation_due = true;
     }
     events.push(Event::NodeRemoved { node_id: node_id.clone(), name });
+    let agent_name = state.agent_name(&agent_id);
+    if state.agents.values().filter(|agent| agent.name == agent_name).count() == 1 {
+        lost_node::await_paths(state, &agent_name, Awaited::BackedUp);
+    }
+    events.extend(lost_node::await_volumes(state, &agent_id, Awaited::BackedUp));
     events.extend(volume_owners::leave_node(state, &agent_id));
     let is_on_node = |i: &&Instance| {
         let placed = i.task.as_ref().is_some_and(|task| task.agent_id == agent_id);
@@ -49,7 +55,9 @@ pub(super) fn remove_node(
             None => {
                 let records = reservation.volume_ids().filter_map(|id| state.volumes.get(id));
                 let mut nodes = records.filter_map(|volume| volume.node.as_ref());
-                i.task.is_none() && nodes.all(|node| *node == agent_id)
+                i.task.is_none()
+                    && !state.is_unplaced(reservation)
+                    && nodes.all(|node| *node == agent_id)
             }
         };
         placed || i.reservation.as_ref().is_some_and(is_reserved)

@@ -59,6 +59,7 @@ pub(super) fn release(state: &mut State, reservation: Reservation) {
 /// Removes a volume's record, and marks all its copies for deletion by their agents.
 pub(super) fn release_record(state: &mut State, id: &VolumeId) {
     let Some(volume) = state.volumes.remove(id) else { return };
+    state.backup_items.remove(&crate::model::DataItem::Volume(volume.name.clone()));
     let holders = volume.holders().filter(|agent_id| state.agents.contains_key(agent_id));
     for agent_id in holders.cloned().collect::<Vec<_>>() {
         release_copy(state, agent_id, id, &volume);

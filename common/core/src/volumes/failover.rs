@@ -96,7 +96,7 @@ fn silent_ms(id: &VolumeId, owner: &AgentId, seen: &Observations<'_>) -> Option<
     seen.failing_for(id, owner).filter(|_| report_of(seen.reports, owner, id).is_none())
 }
 
-pub(super) fn automatic(
+pub(crate) fn automatic(
     state: &State,
     id: &VolumeId,
     volume: &VolumeRecord,

@@ -14,8 +14,8 @@ pub(crate) use copies::substitutes;
 pub use copies::{VolumeCopy, copies, orphans, orphans_named};
 pub use destination::{best_destination, leaves_with_drain};
 pub(crate) use destination::{check_move, check_storage};
-pub(crate) use failover::NO_COPY;
 pub use failover::{FAILOVER_POLL_MS, failover_blocker};
+pub(crate) use failover::{NO_COPY, automatic as automatic_failover};
 pub use requests::{
     manual_failover, movable_before_removal, nodes_to_grow, promotion_before_removal,
     snapshot_holder,

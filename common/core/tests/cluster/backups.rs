@@ -9,7 +9,7 @@ use bramble_core::model::*;
 use bramble_core::volumes::{Observations, reconcile};
 use std::collections::{BTreeMap, BTreeSet};
 
-fn cluster(names: &[&str]) -> TestCluster {
+pub fn cluster(names: &[&str]) -> TestCluster {
     let storage = Some(StorageSupport { btrfs_missing: None });
     TestCluster::with(
         names
@@ -138,7 +138,7 @@ fn the_volume_of_an_app_without_instances_does_not_count_as_unused() {
     );
     let options = BackupOptions { plain_volumes: Some(PlainVolumeCopy::Live), ..<_>::default() };
     assert_eq!(
-        plan_backup(&cluster.state, &options).unwrap().volumes[0].volumes[0].method,
+        plan_backup(&cluster.state, &options).unwrap().sets[0].items[0].method,
         CopyMethod::Live
     );
 }
@@ -152,11 +152,14 @@ fn a_backup_does_not_pause_tasks_that_cannot_start_again() {
     assert_eq!(cluster.state.stranded_on(&app).as_deref(), Some("a"));
     let options = BackupOptions { plain_volumes: Some(PlainVolumeCopy::Pause), ..<_>::default() };
     assert!(
-        plan_backup(&cluster.state, &options).unwrap_err().to_string().contains("a is drained")
+        plan_backup(&cluster.state, &options).unwrap().unavailable[0]
+            .1
+            .to_string()
+            .contains("a is drained")
     );
     cluster.update(App { instances: 0, ..App::clone(&app) });
     cluster.finish();
-    assert_eq!(plan_backup(&cluster.state, &options).unwrap().volumes.len(), 2);
+    assert_eq!(plan_backup(&cluster.state, &options).unwrap().sets.len(), 2);
 }
 
 #[test]

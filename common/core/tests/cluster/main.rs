@@ -16,6 +16,7 @@ mod instances;
 mod jobs;
 mod labels;
 mod networks;
+mod node_loss;
 mod overlap;
 mod pods;
 mod prefetch;

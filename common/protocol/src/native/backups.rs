@@ -1,6 +1,7 @@
 //! Scheduled backups, and the restore of a full backup.
 
-use bramble_core::model::{BackupOptions, HostDirectory, PlainVolumeCopy, Retention};
+use crate::backup::{BackupItem, ItemKind};
+use bramble_core::model::{BackupOptions, DataItem, HostDirectory, PlainVolumeCopy, Retention};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,6 +89,104 @@ pub struct RestoreView {
     pub pending_directories: Vec<HostDirectory>,
     /// Describes the host directories that cannot be restored.
     pub missing: Vec<String>,
+    /// Whether apps wait for the host directories, which are then restored after the state.
+    #[serde(default)]
+    pub paths_wait: bool,
     pub has_schedule: bool,
     pub warnings: Vec<String>,
+}
+
+/// The response to `GET /v1/bramble/backups/items`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DataItemList {
+    pub cluster: String,
+    pub items: Vec<DataItemView>,
+}
+
+/// A volume or a host path.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DataItemView {
+    pub item: DataItem,
+    pub node: Option<String>,
+    /// The lost node that had the data.
+    pub former_node: Option<String>,
+    /// The name of a path in backups from before its node was replaced.
+    pub former_item: Option<DataItem>,
+    pub project: Option<String>,
+    /// Whether it is the volume of one instance, whose name is that of its app and mount with a random suffix.
+    pub anonymous: bool,
+    pub awaits_restore: bool,
+}
+
+impl DataItemView {
+    pub fn new(item: DataItem) -> Self {
+        Self {
+            item,
+            node: None,
+            former_node: None,
+            former_item: None,
+            project: None,
+            anonymous: false,
+            awaits_restore: false,
+        }
+    }
+
+    /// Whether a volume with this name was mounted by the same app at the same path.
+    pub fn has_mount_of(&self, name: &str) -> bool {
+        let stem = |name: &str| name.rsplit_once('_').map(|(stem, _)| stem.to_string());
+        self.anonymous && stem(&self.item.to_string()) == stem(name)
+    }
+}
+
+impl DataItemList {
+    pub fn get(&self, item: &DataItem) -> Option<&DataItemView> {
+        self.items.iter().find(|view| view.item == *item)
+    }
+
+    /// Returns an item's copy in a backup. An anonymous volume that was created again has that of its only predecessor.
+    pub fn copy_of<'a>(
+        &self,
+        wanted: &DataItemView,
+        saved: &'a [BackupItem],
+    ) -> Option<&'a BackupItem> {
+        let named =
+            |name: &DataItem| saved.iter().find(|copy| copy.data_item().as_ref() == Some(name));
+        let mut predecessors = saved.iter().filter(|copy| {
+            copy.kind == ItemKind::Volume
+                && !wanted.awaits_restore
+                && wanted.has_mount_of(&copy.name)
+                && self.get(&DataItem::Volume(copy.name.clone())).is_none()
+        });
+        named(&wanted.item)
+            .or_else(|| named(wanted.former_item.as_ref()?))
+            .or_else(|| predecessors.next().filter(|_| predecessors.next().is_none()))
+    }
+}
+
+/// The body of `POST /v1/bramble/backups/items`: a backup that a client has written to a directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SavedBackup {
+    pub id: String,
+    pub directory: String,
+    pub options: BackupOptions,
+    pub items: Vec<BackupItem>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoredPath {
+    /// Where the files are that the path had before.
+    pub previous: Option<String>,
+}
+
+/// The body of `POST /v1/bramble/restore/item`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ItemRestore {
+    pub item: DataItem,
+    /// The ID of a backup. By default, it is the newest that has the item.
+    pub backup: Option<String>,
 }

@@ -286,6 +286,14 @@ operations! {
         /// Make a drained agent schedulable again
         DELETE UndrainAgent: Admin => 200 DrainView;
     }
+    "/v1/bramble/agents/{agent+}/replace" (agent) Leader {
+        /// Give the data and the pins of a lost node to another, and remove the lost one
+        POST ReplaceNode: Trusted Stream ?(dry_run: bool), ReplaceRequest => 200 NodeReplacement;
+    }
+    "/v1/bramble/what-if" () Leader {
+        /// Predict what the loss of each node would cost
+        GET WhatIf: ViewAll ?(node: Option<String>) => 200 Vec<NodeLossView>;
+    }
     "/v1/bramble/agents/{agent+}/os" (agent) Leader, Streamed {
         /// Get a node's OS image status
         GET GetOs: View Stream => 200 OsView;
@@ -384,7 +392,7 @@ operations! {
     }
     "/v1/bramble/backups/data" () Leader {
         /// Stream the images and volumes of a full backup
-        POST StreamBackupData: Trusted Stream, BackupOptions => 200 Binary;
+        POST StreamBackupData: Trusted Stream ?(partial: bool), BackupOptions => 200 Binary;
     }
     "/v1/bramble/backups/schedule" () Leader {
         /// Get the scheduled backup and its status
@@ -400,15 +408,31 @@ operations! {
     }
     "/v1/bramble/backups/repository" () Leader {
         /// List or restore the contents of the backup repository
-        POST UseBackupRepository: Trusted Stream ?(image: Option<String>, memory_mib: Option<u32>), RepositoryRequest => 200 Binary;
+        POST UseBackupRepository: Trusted Stream ?(image: Option<String>, memory_mib: Option<u32>, partial: bool), RepositoryRequest => 200 Binary;
+    }
+    "/v1/bramble/backups/items" () Leader {
+        /// List the volumes and host paths that backups concern
+        GET ListDataItems: ViewAll => 200 DataItemList;
+        /// Record a backup in a directory, so that apps wait for its data after the loss of a node
+        POST RecordBackup: Trusted, SavedBackup => 204 Empty;
     }
     "/v1/bramble/restore" () Leader, Streamed {
         /// Restore the state of a full backup into an empty cluster
-        POST RestoreState: Trusted ?(dry_run: bool, node: Vec<String>), Binary => 200 RestoreView;
+        POST RestoreState: Trusted ?(dry_run: bool, node: Vec<String>, wait_for_paths: bool), Binary => 200 RestoreView;
     }
     "/v1/bramble/restore/directory" () Leader, Streamed {
         /// Fill an empty host directory from a tar archive
         PUT RestoreDirectory: Trusted Stream ?(agent: String, path: String), Binary => 204 Empty;
+    }
+    "/v1/bramble/restore/path" () Leader, Streamed {
+        /// Replace a host path with a tar archive, and keep its previous files
+        PUT ReplacePath: Trusted Stream ?(node: String, path: String), Binary => 200 RestoredPath;
+    }
+    "/v1/bramble/restore/item" () Leader {
+        /// Restore a volume or a host path from the scheduled backups
+        POST RestoreItem: Trusted Stream, ItemRestore => 200 RestoredPath;
+        /// Let the apps that wait for a volume or a host path start without its backup
+        DELETE SkipRestore: Trusted ?(item: String) => 204 Empty;
     }
     "/v1/bramble/jobs" () Leader {
         /// List jobs

@@ -73,17 +73,18 @@ pub(crate) fn own_removal(call: &RequestContext, target: &RouteMatch) -> Option<
     })
 }
 
+pub(super) fn is_responsive(master: &MasterView) -> bool {
+    master.answers || master.heard_seconds_ago.is_some_and(|ago| ago < REACHABLE_SECONDS)
+}
+
 /// Returns the nodes that have no session with this leader and no recent contact as masters.
-fn unreachable_nodes(call: &RequestContext, ids: &[String]) -> Vec<String> {
+pub(super) fn unreachable_nodes(call: &RequestContext, ids: &[String]) -> Vec<String> {
     let live = LiveAgents::of(call);
     let membership = call.api().roster();
     let masters =
         call.api().store.read(|state| membership.map(|membership| membership.views(state)));
-    let responds = |id: &String| {
-        masters.iter().flatten().filter(|master| master.id == *id).any(|master| {
-            master.answers || master.heard_seconds_ago.is_some_and(|ago| ago < REACHABLE_SECONDS)
-        })
-    };
+    let responds =
+        |id: &String| masters.iter().flatten().filter(|master| master.id == *id).any(is_responsive);
     let is_reachable = |id: &String| live.is_connected(&AgentId::new(id.as_str())) || responds(id);
     ids.iter().filter(|id| !is_reachable(id)).cloned().collect()
 }

@@ -22,6 +22,7 @@ pub(super) mod os;
 mod plan;
 mod planning;
 pub(super) mod projects;
+mod replacement;
 mod secrets;
 pub(super) mod settings;
 mod status;
@@ -33,6 +34,7 @@ mod usage;
 mod users;
 pub(super) mod volumes;
 mod wake;
+mod what_if;
 mod why;
 
 pub(super) use agents::{LiveAgents, change as change_agent, list as agents, one as agent};
@@ -51,6 +53,7 @@ pub(super) use images::{
 pub(super) use logs::logs;
 pub(super) use members::{masters, own_removal, remove_node, rotate_token, views as master_views};
 pub(super) use plan::plan;
+pub(super) use replacement::replace_node;
 pub(super) use secrets::{
     get_https_ca, list as secrets, put as put_secret, remove as remove_secret,
 };
@@ -64,6 +67,7 @@ pub(super) use users::{
 };
 pub(super) use volumes::views as volume_views;
 pub(super) use wake::wake;
+pub(super) use what_if::{losses, what_if};
 pub(super) use why::{ended, why};
 
 use super::Api;

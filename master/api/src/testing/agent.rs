@@ -207,6 +207,8 @@ async fn handle_stream(
         StreamRequest::Probe(_)
         | StreamRequest::File { .. }
         | StreamRequest::FetchImage { .. }
+        | StreamRequest::RestorePath { .. }
+        | StreamRequest::LendScratch
         | StreamRequest::PullImage { .. }
         | StreamRequest::SaveImage { .. }
         | StreamRequest::HostDirectory { .. }

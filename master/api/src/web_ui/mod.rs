@@ -14,7 +14,8 @@ pub(crate) use login::{
 };
 pub(crate) use logs::logs;
 pub(crate) use parts::{
-    backup, images, join, masters, os, os_log, usage_of_app, usage_of_node, vendor_data, volumes,
+    backup, backups, images, join, masters, os, os_log, usage_of_app, usage_of_node, vendor_data,
+    volumes, what_if,
 };
 pub(crate) use shared::WebUi;
 pub(crate) use views::view;

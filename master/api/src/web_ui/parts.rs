@@ -17,6 +17,21 @@ use http::{HeaderValue, StatusCode};
 use qrcodegen::{QrCode, QrCodeEcc};
 use std::collections::BTreeMap;
 
+pub(crate) async fn what_if(call: &RequestContext, node: Option<&str>) -> Result<Reply, ApiError> {
+    let losses = native::losses(call, node).await?;
+    Ok(page(StatusCode::OK, parts::what_if(language(&call.headers), &losses)))
+}
+
+pub(crate) async fn backups(call: &RequestContext) -> Result<Reply, ApiError> {
+    let stored = native::backups::stored_backups(call).await?;
+    let (items, omitted) =
+        (call.api().store.read(native::backups::data_items), native::backups::omitted(call));
+    Ok(page(
+        StatusCode::OK,
+        parts::stored_backups(language(&call.headers), &stored, &items, &omitted),
+    ))
+}
+
 pub(crate) async fn images(call: &RequestContext) -> Result<Reply, ApiError> {
     let images = native::all_images(call).await;
     let names: BTreeMap<String, String> = call.api().store.read(|state| {

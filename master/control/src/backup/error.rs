@@ -5,7 +5,7 @@ use super::BackupError;
 use crate::leader::LeaderError;
 use crate::streams::StreamError;
 use crate::vault::VaultError;
-use bramble_core::backup::{BackupPlanError, RestorePlanError};
+use bramble_core::backup::{ItemError, RestorePlanError, UndecidedCopies};
 use bramble_io::backup::FileError;
 use std::fmt;
 use std::time::Duration;
@@ -28,7 +28,18 @@ pub enum FullBackupError {
     #[error(transparent)]
     Interrupted(#[from] tokio::task::JoinError),
     #[error(transparent)]
-    Plan(#[from] BackupPlanError),
+    Undecided(#[from] UndecidedCopies),
+    #[error(transparent)]
+    Item(#[from] ItemError),
+    #[error("the copy took longer than the {} for which its apps may stop. Raise the label BRAMBLE_BACKUP_PAUSE_LIMIT, or \
+    replicate the volume", bramble_core::units::format_age(.0.as_secs()))]
+    PauseTooLong(Duration),
+    #[error("the repository is damaged: {0}")]
+    Damaged(String),
+    #[error("update bramble on the masters and on {0} first")]
+    OldNode(String),
+    #[error("no backup in the repository has {0}")]
+    NoCopy(bramble_core::model::DataItem),
     #[error(transparent)]
     RestorePlan(#[from] RestorePlanError),
     /// The API or an agent has refused a step, with this message.
@@ -109,11 +120,16 @@ impl FullBackupError {
         }
     }
 
+    /// Whether restic has printed a text. It has no exit codes for some outcomes.
+    pub(super) fn is_reported_as(&self, text: &str) -> bool {
+        matches!(self.root_cause(), Self::Exited { stderr, .. } if stderr.0.iter().any(|line| line.contains(text)))
+    }
+
     /// Whether the same request can succeed later, without a change by the user.
     pub fn is_retryable(&self) -> bool {
         match self.root_cause() {
             Self::Leader(error) => error.is_retryable(),
-            Self::Plan(error) => error.is_retryable(),
+            Self::Item(error) => matches!(error, ItemError::Unreachable(_)),
             other => matches!(
                 other,
                 Self::Busy

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long a pause waits for job runs to finish and for tasks to exit.
-const PAUSE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+pub(super) const PAUSE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How long the apps of a volume may take to be scheduled again before the next ones stop.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -102,7 +102,7 @@ async fn take_backup(
             .then_some(())
     });
     let (volumes, error) = tokio::select! {
-        result = taking => result.map_or_else(|error| (None, Some(error.to_string())), |(volumes, error)| (Some(volumes), error)),
+        outcome = taking => (outcome.volumes, (!outcome.errors.is_empty()).then(|| outcome.errors.join("; "))),
         _ = replaced => return true,
     };
     drop(activity);

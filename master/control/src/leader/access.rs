@@ -6,7 +6,8 @@ use crate::store::Store;
 use crate::streams::{AgentStream, OpenStream, StreamError};
 use crate::vault::Vault;
 use bramble_core::command::Command;
-use bramble_core::model::{AgentId, VolumeId};
+use bramble_core::model::{AgentId, PathGrant, VolumeId};
+use bramble_protocol::backup::PathStep;
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::volume::VolumeRequest;
 use std::sync::Arc;
@@ -64,6 +65,11 @@ pub struct Directory {
 pub enum DirectorySource {
     Volume(VolumeId),
     Host(String),
+    /// The next data of a host path.
+    Staged {
+        path: String,
+        grants: Option<Vec<PathGrant>>,
+    },
 }
 
 impl Leader {
@@ -98,6 +104,9 @@ impl Leader {
     ) -> Result<AgentStream, LeaderError> {
         let request = match directory.source.clone() {
             DirectorySource::Volume(id) => StreamRequest::Volume { id, request },
+            DirectorySource::Staged { path, grants } => {
+                StreamRequest::RestorePath { path, grants, step: PathStep::Stage(request) }
+            }
             DirectorySource::Host(path) => {
                 StreamRequest::HostDirectory { path, request: Some(request) }
             }

@@ -82,3 +82,8 @@ pub fn usage_section(request: Request<'_>, title: &str, url: String) -> Markup {
         part(&links::with_query(url, [("span", span)]), 0, empty(t.loading(), "", html! {})),
     )
 }
+
+/// Like [`part`], for content that is expensive. In a dialog, it loads only when that opens and after an action.
+pub fn part_on_request(url: &str, loading: &str) -> Markup {
+    html! { div data-part=(url) data-every=(u32::MAX) data-revision="0" { p.muted { (loading) } } }
+}

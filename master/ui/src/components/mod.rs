@@ -16,7 +16,7 @@ pub use action::{Action, menu};
 pub use chart::Chart;
 pub use document::{document_head, icon, languages, logo, sprite};
 pub use form::{Form, Input, Select, checkbox, dialog, field_error, opener, template};
-pub use layout::{Header, empty, facts, part, section, tabs, usage_section};
+pub use layout::{Header, empty, facts, part, part_on_request, section, tabs, usage_section};
 pub use logs::{COLOURS, log_viewer};
 pub use meter::{Amount, meter, segments};
 pub use pager::{paginate, search};

@@ -27,7 +27,8 @@ pub(super) fn view(context: &Context<'_>) -> Markup {
         (Action::delete(t.delete(), op::RemoveBackupSchedule::new(), t.scheduled_backups(), t.confirm_unschedule()).item())
     };
     let controls = html! { div.row {
-        (Action::new(t.run_now(), op::RequestBackup::new()).enabled_if(backups.request.is_none()).button())
+        (super::stored_backups::button(t))
+            (Action::new(t.run_now(), op::RequestBackup::new()).enabled_if(backups.request.is_none()).button())
         (menu(&t.actions_for(t.scheduled_backups()), items))
         (dialog(t, false))
     } };

@@ -74,7 +74,10 @@ pub(crate) fn view(context: &Context<'_>) -> View {
                 (links::node(&agent.id, &agent.name)) " "
                 (role(context, agent)) small.line { (agent.reach.host) }
             },
-            status(context, agent),
+            html! {
+                (status(context, agent))
+                @if !agent.reachable && context.request.may(Role::Admin, "/") { " " (super::node_loss::replace_button(context, agent)) }
+            },
             html! { (load.tasks) },
             load.cpu.gauge(t, ""),
             load.memory.gauge(t, ""),
@@ -82,7 +85,8 @@ pub(crate) fn view(context: &Context<'_>) -> View {
             menu(&t.actions_for(&agent.name), actions(context, agent)),
         ]);
     }
-    let actions = html! { @if context.request.may(Role::Admin, "/") {
+    let actions = html! {
+        @if context.request.may(Role::View, "/") { (super::node_loss::what_if_button(t)) } @if context.request.may(Role::Admin, "/") {
         (opener("join", "button primary", t.add_node(), &Value::Null)) (join_dialog(context))
         (menu(t.more_actions(), Action::new(t.shut_down_all(), op::ShutDownAllNodes::new())
             .confirm("", t.confirm_shut_down_all()).destructive().item()))

@@ -94,13 +94,26 @@ def a_volume(page: Page) -> None:
         expect(page.locator(".facts a").first).to_have_text(node)
 
 
+def what_if(page: Page) -> None:
+    go(page, "Nodes")
+    button(page, "What if").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog.get_by_text("The quorum holds")).to_have_count(3)
+    expect(dialog.locator("p", has_text="/cache").first).to_contain_text("Survives")
+    expect(dialog.locator("[data-method]")).to_have_count(0)
+    usable(page, "what if a node is lost")
+    button(dialog, "Close").click()
+
+
 def as_viewer(page: Page) -> None:
     base = page.url
+    changes = "[data-method], [data-open]:not([data-open=what-if]), [href*=create]"
     for view in ("apps", "apps/cache", "jobs", "deployments", "machines", "networks", "volumes",
                  "volumes/data", "images", "secrets", "events", "frameworks", ""):
         assert page.goto(base + view).ok, view
-        expect(page.locator("main").locator("[data-method], [data-open], [href*=create]")).to_have_count(0)
+        expect(page.locator("main").locator(changes)).to_have_count(0)
         usable(page, f"/ui/{view} as a viewer")
+    what_if(page)
     assert page.evaluate("fetch('/ui/api/v2/apps/cache', {method: 'DELETE'}).then((it) => it.status)") == 403
     go(page, "Settings")
     button(page, "Create token").click()
@@ -141,6 +154,10 @@ def failures(page: Page) -> None:
     fill(page, {"Username": "ann", "Password": "ann-password"})
     button(page, "Log in").click()
     go(page, "Nodes")
+    button(page, "Replace").click()
+    expect(page.get_by_role("dialog")).to_contain_text("The quorum holds")
+    usable(page, "the replacement of a node")
+    button(page.get_by_role("dialog"), "Cancel").click()
     choose(page.locator("tbody tr", has_text="Offline"), "Remove node…")
     confirm(page, "other volumes on the node is lost")
     expect(page.locator("tbody tr")).to_have_count(2)

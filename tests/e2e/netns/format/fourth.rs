@@ -132,6 +132,13 @@ pub fn restore(cluster: &Cluster, backup: FullBackup, passphrase: &Path) {
         }
     };
     run(node, &format!("restore --all --yes {source}"), passphrase);
+    // `check` must find the saved contents again.
+    for mode in PATH_MODES.into_iter().filter(|_| cfg!(target_arch = "x86_64")) {
+        let app = format!("{mode}/app");
+        assert_eq!(node.shell(&app, "cat /state/written /anonymous/written"), "app\napp\n");
+        node.shell(&app, "rm /state/written /anonymous/written");
+        run(node, &format!("restore --project {mode} --yes {source}"), passphrase);
+    }
 }
 
 pub fn check(cluster: &Cluster) {

@@ -57,6 +57,11 @@ impl Client {
         Self::install("traefik", &[])
     }
 
+    /// The version of restic that scheduled backups use by default, from conda-forge.
+    pub fn restic() -> Self {
+        Self::install("restic", &[])
+    }
+
     /// SeaweedFS from conda-forge.
     pub fn seaweedfs() -> Self {
         Self::install("seaweedfs", &[])

@@ -33,7 +33,7 @@ pub use node::{Node, NodeBuilder};
 pub use process::{alive, cgroup_processes, is_zombie, processes_with_argument};
 pub use registry::{Protection, RunningRegistry, Server, require_registry, skopeo_copy, succeed};
 pub use response::Response;
-pub use restic::{ResticServer, restic, restic_image};
+pub use restic::{ResticServer, default_restic_image, restic, restic_image};
 pub use scheduler::{Scheduler, shell_task};
 pub use volumes::{require_btrfs, volume_app};
 pub use wire::{RequestError, request};

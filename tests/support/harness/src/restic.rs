@@ -17,6 +17,16 @@ pub fn restic_image(programs: &[&str]) -> BusyboxImage {
     image
 }
 
+/// Like [`restic_image`], with the version of the default image.
+pub fn default_restic_image() -> BusyboxImage {
+    // This restic needs the dynamic loader, which `ldd` lists only for other programs.
+    let mut image = restic_image(&["true"]);
+    let program = crate::Client::restic().path("restic").display().to_string();
+    image.add_program(&program);
+    image.links.push(("bin/restic".into(), program));
+    image
+}
+
 /// A REST server for restic in a node's network, which stores its repositories in a directory.
 pub struct ResticServer {
     process: Child,

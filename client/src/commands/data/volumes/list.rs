@@ -51,6 +51,7 @@ fn state_label(volume: &VolumeView) -> String {
         return format!("{} in progress", operation.kind);
     }
     match (volume.state, &volume.kept_until) {
+        _ if volume.awaits_restore => "awaiting restore".into(),
         (VolumeState::Kept, _) if volume.named => "unused".into(),
         (VolumeState::Used, _) => "in use".into(),
         (VolumeState::Kept, None) => "retained".into(),

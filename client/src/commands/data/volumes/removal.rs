@@ -121,6 +121,32 @@ impl NodeVolumes {
     /// no volume moves.
     pub async fn report(client: &Client, node: &str, force: bool) -> Result<Self> {
         let mut volumes = client.call(op::ListVolumes::new()).await?.parse()?;
+        for volume in &volumes {
+            let kept = volume.snapshots.iter().filter(|snapshot| snapshot.kind != "scheduled");
+            let is_node = |host: &String| {
+                host == node || (*host == volume.host && volume.agent_id.starts_with(node))
+            };
+            for snapshot in kept.filter(|snapshot| snapshot.hosts.iter().all(is_node)) {
+                note!(
+                    "the {} snapshot {} of volume {} is only on {node}, and leaves with it",
+                    snapshot.kind,
+                    snapshot.id,
+                    volume.display_name()
+                );
+            }
+        }
+        for view in client
+            .data_items()
+            .await?
+            .items
+            .iter()
+            .filter(|view| view.item.path().is_some_and(|host| host.node == node))
+        {
+            note!(
+                "the path {} leaves with the node. `bramble node replace` restores it on another",
+                view.item
+            );
+        }
         let by_name = volumes.iter().any(|volume| volume.host == node);
         volumes.retain(|volume| {
             let is_on_node =
@@ -142,8 +168,8 @@ impl NodeVolumes {
         }
         if !abandoned.is_empty() {
             note!(
-                "These volumes are on {node}. Their data stays on its disk, but their apps restart on other \
-                 nodes with empty volumes:\n{}",
+                "These volumes are on {node}. Their data stays on its disk. Apps wait for a restore of those that \
+                 have a backup, and otherwise restart on other nodes with empty volumes:\n{}",
                 table(abandoned).render().trim_end()
             );
         }

@@ -64,6 +64,7 @@ pub enum VolumeConflict {
     Reverted {
         volume: String,
     },
+    AwaitsRestore(crate::model::DataItem),
     NoBtrfs {
         reason: String,
     },

@@ -3,6 +3,7 @@
 //! The state machine uses them, so what a parser accepts can change only with a feature level.
 
 use crate::cidr::Cidr;
+use crate::model::PlainVolumeCopy;
 use ::core::net::Ipv4Addr;
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
@@ -116,6 +117,10 @@ pub(super) fn not_route_true(text: &str) -> Parsed<bool> {
 
 pub(super) fn resize(text: &str) -> Parsed<bool> {
     one_of(text, &[("restart", true)])
+}
+
+pub(super) fn backup_copy(text: &str) -> Parsed<PlainVolumeCopy> {
+    one_of(text, &[("pause", PlainVolumeCopy::Pause), ("live", PlainVolumeCopy::Live)])
 }
 
 pub(super) fn rebalance(text: &str) -> Parsed<bool> {

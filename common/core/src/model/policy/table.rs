@@ -6,7 +6,7 @@ use super::parse::{
 use super::rollout::{CanarySize, canary_size};
 use super::{AppPolicy, Label, LabelTopic, OnInvalid, replication};
 use crate::level::{
-    DOCKER_LIFECYCLE, ENTRY_POINTS_LABEL, FULL_BACKUP, Feature, JOBS, PROJECT_LABEL,
+    DOCKER_LIFECYCLE, ENTRY_POINTS_LABEL, FULL_BACKUP, Feature, JOBS, NODE_LOSS, PROJECT_LABEL,
     ROUTING_LABELS, VOLUMES, WORKING_DIR_LABEL,
 };
 use crate::model::Schedule;
@@ -142,9 +142,18 @@ labels! {
             replication::parse, RejectNew(|text| replication::parse(text).map(drop)), NEW_TASKS;
 
         /// Runs with `/bin/sh -c` in each task before a [full backup](../guides/backup-and-recovery.md#dump-a-database-first)
-        /// copies any data. If it fails, so does the backup.
+        /// copies any data. If it fails, the backup is partial and lacks the app's data.
         "BRAMBLE_BACKUP_COMMAND", "A command line";
         backup_command() -> Option<&'a str> = parse::text, Warn, in_place(FULL_BACKUP);
+
+        /// Chooses [how](../guides/backup-and-recovery.md#back-up) a backup copies the app's data that has no snapshots,
+        /// whatever `--pause` and `--live` say.
+        "BRAMBLE_BACKUP_COPY", "`pause` or `live`";
+        backup_copy() -> Option<crate::model::PlainVolumeCopy> = parse::backup_copy, Warn, in_place(NODE_LOSS);
+
+        /// The time after which an app that a backup has paused starts again. The backup is then partial.
+        "BRAMBLE_BACKUP_PAUSE_LIMIT", "A duration; default `2h`";
+        backup_pause_limit_ms() -> Option<u64> = parse::duration, Warn, in_place(NODE_LOSS);
     }
     Placement {
         /// Runs the tasks only on nodes that run this app, and

@@ -146,6 +146,13 @@ impl State {
 
     pub(crate) fn is_in_reach(&self, reservation: &Reservation) -> bool {
         self.node_of(reservation).is_some_and(|node| self.is_reachable(node))
+            || self.is_unplaced(reservation)
+    }
+
+    /// Whether a reservation has lost its node, and waits for a restore onto another.
+    pub(crate) fn is_unplaced(&self, reservation: &Reservation) -> bool {
+        let mut volumes = reservation.volume_ids().filter_map(|id| self.volumes.get(id));
+        volumes.any(|volume| volume.awaits_restore && volume.node.is_none())
     }
 
     /// Returns whether an instance of an app can use a reservation's data.

@@ -7,12 +7,12 @@ use crate::native::{agents, open, parse, stream_permit, volumes::upload};
 use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::backup::plan_backup;
-use bramble_core::model::BackupOptions;
+use bramble_core::model::{BackupOptions, HostDirectory};
 use bramble_master::backup::FullBackupError;
-use bramble_master::backup::{Destination, FullBackup};
+use bramble_master::backup::{Destination, FullBackup, PathRestore};
 use bramble_master::leader::{Directory, Leader};
 use bramble_master::streams::AgentStream;
-use bramble_protocol::backup::{BackupContents, BackupFrame, BackupItem};
+use bramble_protocol::backup::{BackupFrame, BackupItem};
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::operations as op;
 use bramble_protocol::volume::VolumeRequest;
@@ -52,20 +52,50 @@ impl Destination for ClientDestination<'_> {
     }
 }
 
-pub(crate) async fn send_data(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn send_data(
+    call: &RequestContext,
+    body: Body,
+    allows_partial: bool,
+) -> Result<Reply, ApiError> {
     let (leader, options): (_, BackupOptions) = (leader(call)?, parse(call, body).await?);
-    let plan = leader.store.read(|state| {
-        let options = resolve_options(state, options)?;
-        plan_backup(state, &options).map_err(|error| ApiError::Volume(error.to_string()))
-    })?;
+    let options = leader.store.read(|state| resolve_options(state, options))?;
+    let plan =
+        leader.store.read(|state| plan_backup(state, &options)).map_err(FullBackupError::from)?;
+    if let Some((planned, error)) = plan.unavailable.first().filter(|_| !allows_partial) {
+        return Err(ApiError::Volume(format!(
+            "cannot back up {}: {error}, or use --exclude",
+            planned.item
+        )));
+    }
     respond_with_frames(call, |frames| async move {
         let (activity, started_at) =
             (leader.leader_state.backup.begin().ok_or(FullBackupError::Busy)?, leader.store.date());
         let destination = &mut ClientDestination { leader: &leader, frames };
-        let omitted =
-            FullBackup { leader: &leader, activity: &activity, destination }.run(&plan).await?;
-        Ok(BackupContents { started_at, omitted, ..BackupContents::default() })
+        let backup = FullBackup {
+            leader: &leader,
+            activity: &activity,
+            destination,
+            allows_partial,
+            failures: Vec::new(),
+        };
+        backup.run(&plan, &options, started_at).await
     })
+}
+
+pub(crate) async fn replace_path(
+    call: &RequestContext,
+    body: Body,
+    op::ReplacePath { node, path }: op::ReplacePath,
+) -> Result<Reply, ApiError> {
+    check_host_path(&path)?;
+    let (leader, _permit) = (leader(call)?, stream_permit(&call.shared)?);
+    let restore = PathRestore::begin(&leader, HostDirectory { node, path }).await?;
+    let stream = leader
+        .open_directory(&restore.staging(), VolumeRequest::Import)
+        .await
+        .map_err(FullBackupError::from)?;
+    upload(stream, body.into_data_stream().map_err(|_| ApiError::BodyTruncated)).await?;
+    Ok(reply::json(StatusCode::OK, &restore.finish().await?))
 }
 
 pub(crate) async fn import_directory(

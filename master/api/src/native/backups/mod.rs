@@ -1,15 +1,22 @@
 //! The endpoints for backups and restores.
 
 mod data;
+mod items;
 mod repository;
 mod restore;
 mod schedule;
 mod state;
 
-pub(crate) use data::{import_directory, send_data};
+pub(crate) use data::{import_directory, replace_path, send_data};
+pub(crate) use items::{
+    data_items, list_items, record_backup, restore_item, restore_items, skip_restore,
+    stored_backups,
+};
 pub(crate) use repository::use_repository;
 pub(crate) use restore::restore;
-pub(crate) use schedule::{change_schedule, get_schedule, remove_schedule, request_backup};
+pub(crate) use schedule::{
+    change_schedule, get_schedule, omitted, remove_schedule, request_backup,
+};
 pub(crate) use state::{backup, encrypted_backup, sealed_backup};
 
 use super::stream_permit;

@@ -7,13 +7,13 @@ use crate::native::{agents, invalid, parse, volumes};
 use crate::transport::reply::Reply;
 use axum::body::Body;
 use bramble_core::command::Rejection;
-use bramble_core::model::Repository;
+use bramble_core::model::{HostDirectory, Repository};
 use bramble_master::backup::FullBackupError;
-use bramble_master::backup::offsite;
+use bramble_master::backup::{PathRestore, offsite};
 use bramble_master::leader::{Directory, DirectorySource, Leader};
 use bramble_master::propose::ProposeError;
-use bramble_protocol::backup::{BackupContents, BackupFrame, RepositoryRequest};
-use bramble_protocol::native::BackupSchedulePatch;
+use bramble_protocol::backup::{BackupContents, BackupFrame, BackupItem, RepositoryRequest};
+use bramble_protocol::native::{BackupSchedulePatch, RestoredPath, VolumeView};
 use bramble_protocol::operations as op;
 use serde::Serialize;
 
@@ -39,7 +39,7 @@ pub(crate) async fn use_repository(
     })?;
     let own_call = call.clone();
     respond_with_frames(call, |frames| async move {
-        serve(&own_call, &leader, &repository, request, &frames)
+        serve(&own_call, &leader, &repository, (request, op.partial), &frames)
             .await
             .map(|()| BackupContents::default())
     })
@@ -49,13 +49,21 @@ async fn serve(
     call: &RequestContext,
     leader: &Leader,
     repository: &Repository,
-    request: RepositoryRequest,
+    (request, with_partial): (RepositoryRequest, bool),
     frames: &FrameSender,
 ) -> Result<(), FullBackupError> {
-    let describe = |error: ApiError| FullBackupError::Rejected(error.message());
     match request {
         RepositoryRequest::List => {
-            send_json(frames, offsite::list(leader, repository).await?).await
+            let mut backups = offsite::list(leader, repository).await?;
+            if !with_partial {
+                backups.retain(|backup| !backup.partial);
+                backups.iter_mut().for_each(|backup| backup.items.clear());
+            }
+            send_json(frames, backups).await
+        }
+        RepositoryRequest::Verify => offsite::verify_all(leader, repository).await,
+        RepositoryRequest::ReplacePath { item, target } => {
+            send_json(frames, replace_path(leader, repository, &item, target).await?).await
         }
         RepositoryRequest::Read { snapshot, path } => {
             offsite::read_file(leader, repository, (&snapshot, &path), |bytes| {
@@ -64,16 +72,7 @@ async fn serve(
             .await
         }
         RepositoryRequest::RestoreVolume(item) => {
-            let (id, agent_id) =
-                volumes::prepare_import(call, &item.name, repository.node.as_deref())
-                    .await
-                    .map_err(describe)?;
-            let directory = Directory { agent_id, source: DirectorySource::Volume(id.clone()) };
-            let snapshot =
-                offsite::restore_directory(leader, repository, &item, &directory).await?;
-            let snapshot = snapshot.ok_or(FullBackupError::NoSnapshot)?.id;
-            send_json(frames, volumes::begin_rollback(call, &id, snapshot).await.map_err(describe)?)
-                .await
+            send_json(frames, replace_volume(call, leader, repository, &item).await?).await
         }
         RepositoryRequest::RestoreDirectory { item, agent } => {
             check_host_path(&item.name).map_err(describe)?;
@@ -90,5 +89,40 @@ async fn serve(
 }
 
 async fn send_json(frames: &FrameSender, value: impl Serialize) -> Result<(), FullBackupError> {
-    frames.send(BackupFrame::Data(serde_json::to_vec(&value)?)).await
+    for chunk in serde_json::to_vec(&value)?.chunks(bramble_protocol::volume::CHUNK_BYTES_MAX) {
+        frames.send(BackupFrame::Data(chunk.into())).await?;
+    }
+    Ok(())
+}
+
+fn describe(error: ApiError) -> FullBackupError {
+    FullBackupError::Rejected(error.message())
+}
+
+/// Returns the volume with the item's name, once the rollback to the restored data has begun.
+pub(super) async fn replace_volume(
+    call: &RequestContext,
+    leader: &Leader,
+    repository: &Repository,
+    item: &BackupItem,
+) -> Result<VolumeView, FullBackupError> {
+    let node = repository.node.as_deref().filter(|_| !item.is_archive);
+    let (id, agent_id) = volumes::prepare_import(call, &item.name, node).await.map_err(describe)?;
+    let directory = Directory { agent_id, source: DirectorySource::Volume(id.clone()) };
+    let snapshot = offsite::restore_directory(leader, repository, item, &directory).await?;
+    volumes::begin_rollback(call, &id, snapshot.ok_or(FullBackupError::NoSnapshot)?.id)
+        .await
+        .map_err(describe)
+}
+
+pub(super) async fn replace_path(
+    leader: &Leader,
+    repository: &Repository,
+    item: &BackupItem,
+    target: HostDirectory,
+) -> Result<RestoredPath, FullBackupError> {
+    check_host_path(&target.path).map_err(describe)?;
+    let restore = PathRestore::begin(leader, target).await?;
+    offsite::restore_directory(leader, repository, item, &restore.staging()).await?;
+    restore.finish().await
 }

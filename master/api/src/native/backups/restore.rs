@@ -10,14 +10,16 @@ use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::backup::{RestorePlan, RestoreRequest, plan_restore};
 use bramble_core::command::{BackupChange, Command, RestoredRecord};
-use bramble_core::model::{HostDirectory, NodeRole, RestoreRecord, State};
+use bramble_core::level;
+use bramble_core::model::{DataItem, HostDirectory, ItemRecord, NodeRole, RestoreRecord, State};
 use bramble_io::backup::BACKUP_BYTES_MAX;
 use bramble_master::backup::FullBackupError;
-use bramble_master::backup::{SavedCluster, loaded_images};
+use bramble_master::backup::{SavedCluster, inspect_path, loaded_images};
 use bramble_master::leader::Leader;
-use bramble_protocol::backup::{BackupContents, ItemKind, backup_id};
+use bramble_protocol::backup::{BackupContents, ItemKind, PathStatus, backup_id};
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::native::RestoreView;
+use bramble_protocol::operations as op;
 use bramble_protocol::secret::Secret;
 use bramble_protocol::{FIRST_USER_CODE, codec};
 use futures_util::future::join_all;
@@ -34,8 +36,7 @@ const DEFAULT_QUIC_PORT: u16 = 7443;
 pub(crate) async fn restore(
     call: &RequestContext,
     body: Body,
-    dry_run: bool,
-    nodes: &[String],
+    op: &op::RestoreState,
 ) -> Result<Reply, ApiError> {
     let leader = leader(call)?;
     let limit = usize::try_from(BACKUP_BYTES_MAX).unwrap_or(usize::MAX);
@@ -43,17 +44,22 @@ pub(crate) async fn restore(
     let decoded = tokio::task::spawn_blocking(move || SavedCluster::decode(&file)).await;
     let saved = decoded.map_err(FullBackupError::from).flatten();
     let saved = saved.map_err(|error| ApiError::Argument(error.to_string()))?;
-    let request = request(&saved, nodes)?;
+    let request = request(&saved, &op.node)?;
     wait_for_first_agent(call).await;
     let current = leader.store.read(State::clone);
     if current.cluster.as_ref().is_some_and(|cluster| cluster.id == saved.cluster_id) {
-        let message = "the backup is from this cluster. Restore it onto new nodes, or restore single volumes with --volume NAME";
+        let message = "the backup is from this cluster. Restore it onto new nodes, or restore a part with --node, --project, --volume or --path";
         return Err(ApiError::Volume(message.into()));
     }
     let mut plan =
         plan_restore(&current, saved.state.clone(), &request).map_err(FullBackupError::from)?;
     check_old_masters(&saved).await?;
-    let (pending_directories, missing) = vacant_directories(call, &saved.contents, &mut plan).await;
+    let paths_wait = op.wait_for_paths && current.all_nodes_support(level::NODE_LOSS);
+    let (pending_directories, missing) = if paths_wait {
+        await_directories(&leader, &current, &saved, &mut plan).await
+    } else {
+        vacant_directories(call, &saved.contents, &mut plan).await
+    };
     let view = RestoreView {
         resumed: current.restore.is_some(),
         has_apps: current.restore.as_ref().is_some_and(|restore| restore.has_all_records),
@@ -63,10 +69,11 @@ pub(crate) async fn restore(
         pending_volumes: plan.pending_volumes.clone(),
         pending_directories,
         missing,
+        paths_wait,
         has_schedule: saved.state.backups.is_some(),
         warnings: plan.warnings.clone(),
     };
-    if !dry_run && !view.has_apps {
+    if !op.dry_run && !view.has_apps {
         commit(call, &leader, request.backup, plan, saved.secrets).await?;
     }
     Ok(reply::json(StatusCode::OK, &view))
@@ -109,7 +116,73 @@ async fn check_old_masters(saved: &SavedCluster) -> Result<(), ApiError> {
     })
 }
 
-/// Returns the host directories that a restore can fill, and describes those that their nodes refuse.
+/// Makes apps wait for the host directories, and returns those that need their data. Also describes those that their
+/// nodes refuse.
+async fn await_directories(
+    leader: &Leader,
+    current: &State,
+    saved: &SavedCluster,
+    plan: &mut RestorePlan,
+) -> (Vec<HostDirectory>, Vec<String>) {
+    let (mut pending, mut refused, mut taken) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let has_apps = current.restore.as_ref().is_some_and(|restore| restore.has_all_records);
+    let items: Vec<_> = saved.contents.items.iter().chain(saved.contents.missing()).collect();
+    for item in items {
+        let Some((DataItem::Path(old), agent_id)) =
+            item.data_item().zip(plan.nodes.get(&item.node))
+        else {
+            continue;
+        };
+        let (node, name) = (current.agent_name(agent_id), DataItem::Path(old.clone()));
+        let new = DataItem::Path(HostDirectory { node: node.clone(), path: old.path.clone() });
+        if !taken.insert(new.clone()) {
+            refused.push(format!(
+                "{item} is not restored, because another one goes to the same path on {node}"
+            ));
+            continue;
+        }
+        if has_apps {
+            pending.extend(current.item_record(&new).awaits_restore.then_some(old));
+            continue;
+        }
+        let grants = if item.grants.is_empty() {
+            saved.state.item_record(&name).grants
+        } else {
+            item.grants.clone()
+        };
+        let status = inspect_path(leader, agent_id, &old.path, !grants.is_empty()).await;
+        let status = status.unwrap_or_else(|error| PathStatus {
+            refusal: Some(error.to_string()),
+            ..<_>::default()
+        });
+        let project = saved.state.project_of_item(&name);
+        if let Some(refusal) = status.refusal {
+            refused.push(format!("{item} is not restored to {node}: {refusal}"));
+            continue;
+        }
+        // A directory that no project binds is likely to be on a disk that has survived.
+        if !status.is_vacant && project.is_none() {
+            plan.warnings
+                .push(format!("{} on {node} already has files, which stay as they are", old.path));
+        } else {
+            plan.warnings.extend((!status.is_vacant).then(|| {
+                format!("{} on {node} already has files, which are moved aside", old.path)
+            }));
+            let record = ItemRecord {
+                project,
+                grants,
+                former_node: Some(old.node.clone()),
+                awaits_restore: true,
+                ..<_>::default()
+            };
+            plan.records.insert(0, RestoredRecord::Item(new, record));
+            pending.push(old);
+        }
+    }
+    (pending, refused)
+}
+
+/// For earlier clients and agents: returns the host directories that a restore can fill, and describes those that their nodes refuse.
 /// One that already has files gets a warning.
 async fn vacant_directories(
     call: &RequestContext,
@@ -149,7 +222,7 @@ async fn commit(
     secrets: BTreeMap<String, Secret>,
 ) -> Result<(), ApiError> {
     let RestorePlan { nodes, mut records, .. } = plan;
-    let images = loaded_images(leader).await?;
+    let images = loaded_images(leader).await;
     for record in &mut records {
         // An image whose manifest was not saved has another digest now.
         if let RestoredRecord::Image(name, image) = record {

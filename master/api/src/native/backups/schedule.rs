@@ -34,7 +34,18 @@ const REPOSITORY: &str = "RESTIC_REPOSITORY";
 /// New values of secrets, by name. An empty value removes the secret.
 type SecretChanges = BTreeMap<String, String>;
 
+/// Describes the data that scheduled backups leave out.
+pub(crate) fn omitted(call: &RequestContext) -> Vec<String> {
+    let plan = call
+        .api()
+        .store
+        .read(|state| plan_backup(state, &state.backups.as_ref()?.settings.options).ok());
+    let subvolumes = call.api().leader().map(|leader| leader.omitted_subvolumes());
+    [plan.unwrap_or_default().omitted, subvolumes.unwrap_or_default()].concat()
+}
+
 fn schedule_view(call: &RequestContext) -> Option<BackupScheduleView> {
+    let omitted = omitted(call);
     let progress = call.api().leader_state.backup.current().map(|running| running.progress);
     call.api().store.read(|state| {
         let backups = state.backups.as_ref()?;
@@ -47,7 +58,7 @@ fn schedule_view(call: &RequestContext) -> Option<BackupScheduleView> {
             memory_mib: repository.memory_mib,
             schedule: schedule.to_text(None, None),
             time_zone: if schedule.zone.is_empty() { "UTC".into() } else { schedule.zone },
-            omitted: plan_backup(state, &options).map(|plan| plan.omitted).unwrap_or_default(),
+            omitted,
             options,
             keep,
             paused,
@@ -275,7 +286,7 @@ fn patched(
         return Err(invalid("plainVolumes", text));
     }
     for directory in patch.host_directories.iter().flatten() {
-        agents::find(state, &directory.node)?;
+        agents::find_current(state, &directory.node)?;
     }
     offsite::job(state, &settings.repository)
         .map_err(|error| ApiError::Argument(error.to_string()))?;
@@ -304,7 +315,7 @@ pub(super) fn repository(
         .or(current.and_then(|current| current.node.as_ref()))
         .or(only_agent)
     {
-        Some(node) if is_local => Some(agents::find(state, node)?.name.clone()),
+        Some(node) if is_local => Some(agents::find_current(state, node)?.name.clone()),
         None if is_local => {
             return Err(invalid("node", format!("must name the node that has {location}")));
         }

@@ -1,22 +1,23 @@
 //! Backups in a restic repository. restic runs in tasks of a job, next to the data.
 //!
 //! Each volume, image and host directory is one snapshot, with a tag that names the backup. The
-//! state is saved last and has the tag [`COMPLETE`], so a backup without it is partial.
+//! state is saved last and its tags say which items are missing. Snapshots without a state do not count.
 
+mod catalog;
+mod destination;
+mod loan;
 mod read;
+mod retention;
 mod save;
 mod session;
+mod verify;
 
 pub use read::{list, read_file, restore_directory};
 pub use save::take_backup;
 pub use session::{job, stop_runs};
+pub use verify::verify_all;
 
 use bramble_protocol::backup::SECRETS_PREFIX;
-
-/// The tag of the snapshot that completes a backup.
-const COMPLETE: &str = "bramble-complete";
-/// The prefix of the tag with a backup's ID.
-const ID_TAG: &str = "bramble-backup=";
 
 /// A secret that the scheduled backup uses.
 #[derive(Clone, Copy)]

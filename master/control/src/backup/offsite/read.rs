@@ -1,38 +1,20 @@
 //! Reads backups from a restic repository.
 
-use super::session::Session;
-use super::{COMPLETE, ID_TAG};
+use super::catalog::{self, ResticSnapshot};
+use super::loan::Loan;
+use super::session::{Mount, Session};
 use crate::backup::FullBackupError;
 use crate::leader::{Directory, Leader};
 use bramble_core::model::{Repository, Snapshot};
+use bramble_net::{end_data, write_data};
 use bramble_protocol::backup::{BackupItem, StoredBackup};
-use serde::Deserialize;
+use bramble_protocol::volume::VolumeRequest;
 use std::time::Duration;
 
 /// How long restic may take to open a repository, and for a command that reads or rewrites its data.
 pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const DATA_TIMEOUT: Duration = Duration::from_secs(48 * 60 * 60);
-const LIST_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-
-/// An element of the output of `restic snapshots --json`.
-#[derive(Deserialize)]
-pub(super) struct ResticSnapshot {
-    pub id: String,
-    hostname: String,
-    #[serde(default)]
-    tags: Vec<String>,
-}
-
-impl ResticSnapshot {
-    /// Returns the ID of the backup to which the snapshot belongs, unless something else made it.
-    pub fn backup(&self) -> Option<&str> {
-        self.tags.iter().find_map(|tag| tag.strip_prefix(ID_TAG))
-    }
-
-    pub fn is_complete(&self) -> bool {
-        self.tags.iter().any(|tag| tag == COMPLETE)
-    }
-}
+pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 pub(super) async fn check_access(session: &Session) -> Result<(), FullBackupError> {
     let opened = session.run(&["cat", "config", "--no-lock"], OPEN_TIMEOUT).await;
@@ -52,7 +34,7 @@ pub(super) async fn snapshots(
     })
 }
 
-/// Returns the complete backups of all clusters, oldest first.
+/// Returns the backups of all clusters, oldest first.
 pub async fn list(
     leader: &Leader,
     repository: &Repository,
@@ -60,20 +42,12 @@ pub async fn list(
     let session = Session::start(leader, repository).await?;
     let found = async {
         check_access(&session).await?;
-        snapshots(&session, &["--tag", COMPLETE]).await
+        snapshots(&session, &[]).await
     };
     let found = found.await;
     session.stop().await;
-    let stored = found?.into_iter().filter_map(|snapshot| {
-        Some(StoredBackup {
-            id: snapshot.backup()?.into(),
-            host: snapshot.hostname,
-            snapshot: snapshot.id,
-        })
-    });
-    let mut stored: Vec<StoredBackup> = stored.collect();
-    stored.sort();
-    Ok(stored)
+    let found = found?;
+    Ok(leader.store.read(|state| catalog::backups(&found, state)))
 }
 
 /// Passes the content of a file in a snapshot to `write`.
@@ -107,11 +81,57 @@ pub async fn restore_directory(
     directory: &Directory,
 ) -> Result<Option<Snapshot>, FullBackupError> {
     let snapshot = item.snapshot.as_deref().ok_or(FullBackupError::NoSnapshot)?;
+    if item.is_archive {
+        return Box::pin(restore_archive(leader, repository, (snapshot, &item.path), directory))
+            .await;
+    }
     let (here, needed) = (leader.agent_name(&directory.agent_id), repository.node.as_ref());
     if let Some(needed) = needed.filter(|needed| **needed != here) {
         return Err(FullBackupError::RepositoryElsewhere { holder: needed.clone(), node: here });
     }
-    let arguments = ["restore", "--no-lock", "--quiet", "--target", "/", "--", snapshot];
-    let restore = async |session: &Session| session.run(&arguments, DATA_TIMEOUT).await;
-    Ok(Session::with_directory(leader, repository, (directory, &item.path, true), restore).await?.1)
+    let loan = Loan::accept(
+        leader.open_directory(directory, VolumeRequest::Lend { writable: true }).await?,
+    )
+    .await?;
+    let mount = Mount { host_path: &loan.host_path, path: &item.path, writable: true };
+    let session = Session::start_with(leader, repository, Some(&here), &[mount]).await?;
+    let restored = run_restore(&session, snapshot).await;
+    session.stop().await;
+    restored?;
+    loan.end().await
+}
+
+async fn run_restore(session: &Session, snapshot: &str) -> Result<(), FullBackupError> {
+    // Older versions of restic lack these. Only a task with CAP_SYS_ADMIN could set trusted attributes.
+    const OPTIONAL: [&[&str]; 2] = [&["--sparse"], &["--exclude-xattr", "trusted.*"]];
+    let help = session.run(&["restore", "--help"], OPEN_TIMEOUT).await?;
+    let mut arguments = vec!["restore", "--no-lock", "--quiet", "--target", "/"];
+    for option in OPTIONAL {
+        if String::from_utf8_lossy(&help).contains(option[0]) {
+            arguments.extend(option);
+        }
+    }
+    arguments.extend(["--", snapshot]);
+    session.run(&arguments, DATA_TIMEOUT).await.map(drop)
+}
+
+async fn restore_archive(
+    leader: &Leader,
+    repository: &Repository,
+    file: (&str, &str),
+    directory: &Directory,
+) -> Result<Option<Snapshot>, FullBackupError> {
+    let stream =
+        &tokio::sync::Mutex::new(leader.open_directory(directory, VolumeRequest::Import).await?);
+    let write = |bytes: Vec<u8>| async move {
+        let mut stream = stream.lock().await;
+        if write_data(&mut stream.send, &bytes).await.is_err() {
+            stream.outcome().await?;
+        }
+        Ok(())
+    };
+    read_file(leader, repository, file, write).await?;
+    let mut stream = stream.lock().await;
+    let _outcome_has_the_reason = end_data(&mut stream.send).await;
+    Ok(stream.outcome().await?)
 }

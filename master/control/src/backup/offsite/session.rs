@@ -3,17 +3,14 @@
 use super::BackupSecret;
 use crate::backup::FullBackupError;
 use crate::backup::exec::{Input, Output, exec};
-use crate::leader::{Directory, Leader};
-use crate::streams::StreamError;
+use crate::leader::Leader;
 use bramble_core::command::Command;
 use bramble_core::event::Event;
 use bramble_core::model::{
     AgentId, BACKUP_JOB, InstanceId, Job, JobName, PROVIDER_LOAN, ROLE_ANY, Repository, RunCounts,
-    Snapshot, State, TaskId, TaskState, Trigger, Volume, VolumeMode,
+    State, TaskId, TaskState, Trigger, Volume, VolumeMode,
 };
-use bramble_net::{end_data, read_frame};
 use bramble_protocol::normalize::job::checked;
-use bramble_protocol::volume::VolumeRequest;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,15 +24,16 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const DISCONNECTED_SECONDS: u64 = 60;
 /// The limit for the output of commands that are read into memory.
 const OUTPUT_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub(super) const CACHE_PATH: &str = "/var/cache/restic";
 /// The main process of a session, which exits successfully when it is told to.
 const IDLE: &str = "trap 'exit 0' TERM; echo $$ > /tmp/session; sleep 2147483647 & wait";
 const END: &str = "until [ -s /tmp/session ]; do sleep 1; done; kill $(cat /tmp/session)";
 
 /// A directory that the node has lent, at another path in the task.
-struct Mount<'a> {
-    host_path: &'a str,
-    path: &'a str,
-    writable: bool,
+pub(super) struct Mount<'a> {
+    pub host_path: &'a str,
+    pub path: &'a str,
+    pub writable: bool,
 }
 
 /// A running task. Dropping the session kills it.
@@ -50,7 +48,7 @@ pub(super) struct Session {
 /// # Errors
 /// The settings do not make a valid definition.
 pub fn job(state: &State, repository: &Repository) -> Result<Job, FullBackupError> {
-    job_with(state, repository, "restic snapshots", None, None)
+    job_with(state, repository, "restic snapshots", None, &[])
 }
 
 fn job_with(
@@ -58,7 +56,7 @@ fn job_with(
     repository: &Repository,
     script: &str,
     node: Option<&str>,
-    mount: Option<Mount<'_>>,
+    mounts: &[Mount<'_>],
 ) -> Result<Job, FullBackupError> {
     let (mut secrets, mut env, mut volumes) = (Map::new(), Map::new(), Vec::new());
     let prefix = BackupSecret::Variable("").name();
@@ -82,6 +80,7 @@ fn job_with(
         .extend(local.map(|path| json!({ "containerPath": path, "hostPath": path, "mode": "RW" })));
     // With --json, restic otherwise reports its progress 60 times per second.
     env.insert("RESTIC_PROGRESS_FPS".into(), "0.2".into());
+    env.entry("RESTIC_CACHE_DIR").or_insert(CACHE_PATH.into());
     // The Go runtime otherwise lets its heap grow to twice the live data.
     env.entry("GOMEMLIMIT").or_insert(format!("{}MiB", repository.memory_mib / 4 * 3).into());
     let node = node.or(repository.node.as_deref());
@@ -111,8 +110,8 @@ fn job_with(
     let roles = state.agents.keys().flat_map(|agent_id| state.roles_of(agent_id));
     let roles: BTreeSet<String> = roles.chain([ROLE_ANY.into()]).collect();
     app.accepted_resource_roles = Some(roles.into_iter().collect());
-    if let Some((container, mount)) = app.container.as_mut().zip(mount) {
-        container.volumes.push(Volume::External {
+    if let Some(container) = &mut app.container {
+        container.volumes.extend(mounts.iter().map(|mount| Volume::External {
             container_path: mount.path.into(),
             mode: if mount.writable { VolumeMode::ReadWrite } else { VolumeMode::ReadOnly },
             name: Some(mount.host_path.into()),
@@ -120,7 +119,7 @@ fn job_with(
             options: <_>::default(),
             size_mib: None,
             shared: false,
-        });
+        }));
     }
     let mut job = Job::new(JobName::new(BACKUP_JOB), Trigger::Request, app);
     job.stop_when_disconnected(DISCONNECTED_SECONDS);
@@ -143,44 +142,18 @@ pub async fn stop_runs(leader: &Leader) -> Result<(), FullBackupError> {
 impl Session {
     /// Starts a session on any node that reaches the repository.
     pub async fn start(leader: &Leader, repository: &Repository) -> Result<Self, FullBackupError> {
-        Self::start_with(leader, repository, None, None).await
+        Self::start_with(leader, repository, None, &[]).await
     }
 
-    /// Runs `work` in a session that has a directory at `path`. A writable one is new and empty, and
-    /// holds the volume's next data if the work succeeds. Returns the snapshot with that data.
-    pub async fn with_directory<T>(
-        leader: &Leader,
-        repository: &Repository,
-        (directory, path, writable): (&Directory, &str, bool),
-        work: impl AsyncFnOnce(&Session) -> Result<T, FullBackupError>,
-    ) -> Result<(T, Option<Snapshot>), FullBackupError> {
-        let mut loan = leader.open_directory(directory, VolumeRequest::Lend { writable }).await?;
-        let host_path: Option<Result<String, String>> =
-            read_frame(&mut loan.receive).await.ok().flatten();
-        let host_path =
-            host_path.ok_or(StreamError::ConnectionLost)?.map_err(StreamError::Failed)?;
-        let (node, mount) = (
-            leader.agent_name(&directory.agent_id),
-            Mount { host_path: &host_path, path, writable },
-        );
-        let session = Self::start_with(leader, repository, Some(&node), Some(mount)).await?;
-        let result = work(&session).await;
-        session.stop().await;
-        let value = result?;
-        // If the node has stopped reading, its outcome has the reason.
-        let _stopped = end_data(&mut loan.send).await;
-        Ok((value, loan.outcome().await?))
-    }
-
-    async fn start_with(
+    pub async fn start_with(
         leader: &Leader,
         repository: &Repository,
         node: Option<&str>,
-        mount: Option<Mount<'_>>,
+        mounts: &[Mount<'_>],
     ) -> Result<Self, FullBackupError> {
         let name = JobName::new(BACKUP_JOB);
         let (stored, own) = leader.store.read(|state| {
-            let own = job_with(state, repository, IDLE, node, mount)?;
+            let own = job_with(state, repository, IDLE, node, mounts)?;
             Ok::<_, FullBackupError>((job(state, repository)?, own))
         })?;
         let (next, left, counts) = (None, None, RunCounts::default());

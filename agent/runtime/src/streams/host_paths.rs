@@ -1,0 +1,104 @@
+//! Checks the node's permissions for the streams that back up and restore its host paths.
+
+use super::{StreamError, Streams};
+use crate::disk_bound;
+use crate::host_access::resolve;
+use crate::volumes::PathReplacement;
+use bramble_core::model::PathGrant;
+use bramble_net::write_frame;
+use bramble_protocol::backup::{PathStatus, PathStep};
+use bramble_protocol::message::StreamReply;
+use bramble_protocol::native::RestoredPath;
+use bramble_protocol::settings::how_to_allow;
+use bramble_protocol::volume::VolumeRequest;
+use quinn::{RecvStream, SendStream};
+use serde::Serialize;
+
+async fn respond(send: &mut SendStream, response: impl Serialize) -> Result<(), StreamError> {
+    write_frame(send, &StreamReply::Ready).await?;
+    Ok(write_frame(send, &response).await?)
+}
+
+impl Streams {
+    fn refusal(&self) -> String {
+        if self.access.is_forbidden_here() {
+            return "the node's own configuration sets allow-host-volumes to false".into();
+        }
+        format!(
+            "the node does not allow access to host directories: {}",
+            how_to_allow("allow-host-volumes")
+        )
+    }
+
+    pub(super) async fn serve_host_directory(
+        &self,
+        path: &str,
+        request: Option<VolumeRequest>,
+        send: &mut SendStream,
+        receive: &mut RecvStream,
+    ) -> Result<(), StreamError> {
+        let writes =
+            matches!(request, Some(VolumeRequest::Import | VolumeRequest::Lend { writable: true }));
+        let is_allowed =
+            if writes { self.access.may_restore(path, false) } else { self.access.may_copy(path) };
+        if !is_allowed {
+            return Ok(write_frame(send, &StreamReply::Failed(self.refusal())).await?);
+        }
+        let (paths, path) = (self.volumes.host_paths(), resolve(path.as_ref()));
+        match request {
+            None => respond(send, disk_bound::call(|| PathReplacement::of(path).is_vacant())).await,
+            Some(request) if writes => {
+                Ok(disk_bound::run(paths.fill_vacant(path, request, send, receive)).await?)
+            }
+            Some(request) => Ok(disk_bound::run(paths.read(path, request, send, receive)).await?),
+        }
+    }
+
+    pub(super) async fn restore_path(
+        &self,
+        (path, grants): (&str, Option<Vec<PathGrant>>),
+        step: PathStep,
+        send: &mut SendStream,
+        receive: &mut RecvStream,
+    ) -> Result<(), StreamError> {
+        let refusal = (!self.access.may_restore(path, grants.is_some())).then(|| self.refusal());
+        let replacement = disk_bound::call(|| PathReplacement::of(resolve(path.as_ref())));
+        let reason = match (step, refusal) {
+            (PathStep::Inspect, refusal) => {
+                let is_vacant = refusal.is_none() && disk_bound::call(|| replacement.is_vacant());
+                let (is_mount_point, grants) =
+                    (replacement.is_mount_point, self.access.grants_below(path));
+                return respond(send, PathStatus { refusal, is_vacant, is_mount_point, grants })
+                    .await;
+            }
+            (_, Some(refusal)) => refusal,
+            (PathStep::Stage(request), None) => {
+                return Ok(disk_bound::run(self.volumes.host_paths().stage(
+                    &replacement,
+                    request,
+                    send,
+                    receive,
+                ))
+                .await?);
+            }
+            (PathStep::Activate, None) => {
+                match self.access.inherit(path, grants.unwrap_or_default()).await {
+                    Err(error) => format!("failed to store the permission for {path}: {error}"),
+                    Ok(()) => match disk_bound::run(replacement.activate()).await {
+                        Err(error) => error.describe(),
+                        Ok(previous) => {
+                            return respond(
+                                send,
+                                RestoredPath {
+                                    previous: previous.map(|path| path.display().to_string()),
+                                },
+                            )
+                            .await;
+                        }
+                    },
+                }
+            }
+        };
+        Ok(write_frame(send, &StreamReply::Failed(reason)).await?)
+    }
+}

@@ -1,0 +1,217 @@
+//! Finds the newest copy of each item in a series of backups, and sends it to the cluster.
+
+use super::source::{Backups, Source};
+use crate::api::Client;
+use crate::commands::data::images::progress_bar;
+use crate::commands::data::volumes::{follow, import_with};
+use crate::commands::terminal::{Interrupted, unless_interrupted};
+use crate::output::note;
+use crate::table::size;
+use anyhow::{Context, Result, ensure};
+use bramble_core::model::{DataItem, HostDirectory};
+use bramble_protocol::backup::{BackupItem, RepositoryRequest};
+use bramble_protocol::native::{DataItemList, DataItemView, RestoredPath};
+use bramble_protocol::operations as op;
+use indicatif::ProgressBar;
+use std::rc::Rc;
+
+/// An item's data in one backup.
+pub(super) struct Copy {
+    pub target: DataItemView,
+    pub saved: BackupItem,
+    pub source: Rc<Source>,
+}
+
+pub(super) struct Found {
+    pub copies: Vec<Copy>,
+    pub lacking: Vec<DataItemView>,
+}
+
+pub(super) async fn find(
+    backups: &Backups<'_>,
+    list: &DataItemList,
+    wanted: Vec<DataItemView>,
+) -> Result<Found> {
+    let (mut copies, mut lacking) = (Vec::new(), wanted);
+    for (at, entry) in backups.entries.iter().enumerate() {
+        if lacking.is_empty() {
+            break;
+        }
+        let source = match backups.source(entry).await {
+            // It may have an earlier passphrase.
+            Err(error) if at > 0 => {
+                note!("warning: {error:#}");
+                continue;
+            }
+            source => Rc::new(source?),
+        };
+        lacking.retain(|target| {
+            let saved = list.copy_of(target, &source.contents.items);
+            copies.extend(saved.map(|saved| Copy {
+                target: target.clone(),
+                saved: saved.clone(),
+                source: source.clone(),
+            }));
+            saved.is_none()
+        });
+    }
+    Ok(Found { copies, lacking })
+}
+
+/// Finds the copy of an item that the user has named. A path needs its node only if several have it.
+pub(super) async fn find_one(
+    backups: &Backups<'_>,
+    list: &DataItemList,
+    text: &str,
+) -> Result<Copy> {
+    let newest = backups.source(&backups.entries[0]).await?;
+    let saved: Vec<DataItem> =
+        newest.contents.items.iter().filter_map(BackupItem::data_item).collect();
+    let has_path =
+        |item: &&DataItem| item.path().is_some_and(|host| host.path == text.trim_end_matches('/'));
+    let mut paths: Vec<&DataItem> =
+        list.items.iter().map(|view| &view.item).filter(has_path).collect();
+    if paths.is_empty() {
+        paths.extend(saved.iter().filter(has_path));
+    }
+    ensure!(paths.len() < 2, "several nodes have {text}. Name it as NODE:PATH");
+    let item = paths.pop().cloned().unwrap_or_else(|| text.to_string().into());
+    let wanted = list.get(&item).cloned().unwrap_or_else(|| DataItemView::new(item));
+    find(backups, list, vec![wanted]).await?.copies.pop().with_context(|| {
+        let names: Vec<String> = saved.iter().map(ToString::to_string).collect();
+        format!(
+            "the backup of {} has no volume or path {text}. It has: {}",
+            newest.made_at(),
+            names.join(", ")
+        )
+    })
+}
+
+/// Describes an item for which apps wait, and which no backup has.
+pub(super) fn lacks(item: &DataItem) -> String {
+    let flag = item.flag();
+    format!(
+        "{item} is not in the backup, so its apps wait. Restore it from another one, or start without it: \
+         `bramble restore {flag} --skip-data`"
+    )
+}
+
+pub(super) async fn step<T>(
+    item: &BackupItem,
+    work: impl AsyncFnOnce(&ProgressBar) -> Result<T>,
+) -> Result<T> {
+    note!("restoring {item} ({})", size(item.bytes));
+    let bar = if item.is_archive { progress_bar(Some(item.bytes)) } else { ProgressBar::hidden() };
+    let result = work(&bar).await;
+    bar.finish_and_clear();
+    result.with_context(|| format!("failed to restore {item}"))
+}
+
+/// One item that fails does not keep the apps of the others waiting.
+pub(super) async fn restore_all(
+    client: &Client,
+    copies: &[Copy],
+    report: impl Fn(&Copy) -> Result<()>,
+) -> Result<()> {
+    let mut failures = Vec::new();
+    for copy in copies {
+        match Box::pin(copy.restore(client)).await {
+            Err(error) if !error.is::<Interrupted>() => failures.push(format!("{error:#}")),
+            result => result.and_then(|()| report(copy))?,
+        }
+    }
+    ensure!(failures.is_empty(), "{}", failures.join("; "));
+    Ok(())
+}
+
+impl Copy {
+    async fn restore(&self, client: &Client) -> Result<()> {
+        self.source.check(&self.saved)?;
+        match &self.target.item {
+            DataItem::Volume(name)
+                if self.target.awaits_restore && !still_waits(client, name).await? =>
+            {
+                Ok(())
+            }
+            DataItem::Volume(name) => {
+                step(&self.saved, async |bar| self.volume(client, name, bar).await).await
+            }
+            DataItem::Path(target) => {
+                let restored = step(&self.saved, async |bar| {
+                    unless_interrupted(self.path(client, target, bar)).await
+                })
+                .await?;
+                if let Some(previous) = restored.previous {
+                    note!(
+                        "note: the previous files are kept in {}:{previous}. Delete them there when you no longer need them",
+                        target.node
+                    );
+                }
+                Ok(())
+            }
+        }
+    }
+
+    async fn path(
+        &self,
+        client: &Client,
+        target: &HostDirectory,
+        bar: &ProgressBar,
+    ) -> Result<RestoredPath> {
+        if self.saved.snapshot.is_none() {
+            let archive = self.source.archive(client, &self.saved, bar).await?;
+            return client
+                .upload(op::ReplacePath::new().node(&target.node).path(&target.path), archive)
+                .await?
+                .parse();
+        }
+        let request =
+            RepositoryRequest::ReplacePath { item: self.saved.clone(), target: target.clone() };
+        client.use_repository(&request, &self.source.restic).await?.json().await
+    }
+
+    /// Restores a path in a cluster of an earlier version, whose apps cannot wait for it.
+    pub async fn fill_vacant(&self, client: &Client) -> Result<()> {
+        let Some(HostDirectory { node, path }) = self.target.item.path() else { return Ok(()) };
+        let fill = async |bar: &ProgressBar| {
+            if self.saved.is_archive {
+                let archive = self.source.archive(client, &self.saved, bar).await?;
+                return Ok(client
+                    .upload(op::RestoreDirectory::new().agent(node).path(path), archive)
+                    .await
+                    .map(drop)?);
+            }
+            let request = RepositoryRequest::RestoreDirectory {
+                item: self.saved.clone(),
+                agent: node.clone(),
+            };
+            client.use_repository(&request, &self.source.restic).await?.all_data().await.map(drop)
+        };
+        step(&self.saved, async |bar| unless_interrupted(fill(bar)).await).await
+    }
+
+    async fn volume(&self, client: &Client, name: &str, bar: &ProgressBar) -> Result<()> {
+        let send = async {
+            let begun = if self.saved.is_archive {
+                let archive = self.source.archive(client, &self.saved, bar).await?;
+                client.upload(op::ImportVolume::new(name), archive).await?.parse()?
+            } else {
+                let request = RepositoryRequest::RestoreVolume(BackupItem {
+                    name: name.into(),
+                    ..self.saved.clone()
+                });
+                client.use_repository(&request, &self.source.restic).await?.json().await?
+            };
+            bar.finish_and_clear();
+            Ok(begun)
+        };
+        import_with(client, name, unless_interrupted(send)).await
+    }
+}
+
+/// An interrupted restore may have sent the data, and the apps may have used it since.
+async fn still_waits(client: &Client, name: &str) -> Result<bool> {
+    let get = || client.call(op::GetVolume::new(name).usage(Some(false)));
+    let _may_have_failed = follow(client, get().await?.parse()?).await;
+    Ok(get().await?.parse()?.awaits_restore)
+}

@@ -1,0 +1,182 @@
+//! `backup verify`, `files` and `extract`: reads a backup without restoring it. A directory needs no cluster.
+
+use super::args::PlaceArgs;
+use super::source::{Backups, Source};
+use super::{copies, report};
+use crate::api::Client;
+use crate::commands::args::{GlobalArgs, name};
+use crate::output::{note, print, print_json};
+use anyhow::{Context, Result, ensure};
+use bramble_protocol::backup::{BackupItem, RepositoryRequest, SINGLE_FILE};
+use bramble_protocol::native::DataItemList;
+use clap::Args;
+use http_body_util::BodyExt;
+use indicatif::ProgressBar;
+use serde_json::json;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+#[derive(Args, Debug)]
+pub struct ChoiceArgs {
+    #[command(flatten)]
+    place: PlaceArgs,
+    /// Backup in the repository, from `bramble backup ls` [default: the newest]
+    #[arg(long, value_name = "ID")]
+    backup: Option<String>,
+}
+
+#[derive(Args, Debug)]
+pub struct FilesArgs {
+    /// Volume or [NODE:]PATH whose files to list [default: list the items]
+    #[arg(value_parser = name)]
+    item: Option<String>,
+    #[command(flatten)]
+    choice: ChoiceArgs,
+}
+
+#[derive(Args, Debug)]
+pub struct ExtractArgs {
+    /// Volume or [NODE:]PATH
+    #[arg(value_parser = name)]
+    item: String,
+    /// Files or directories within it [default: all]
+    files: Vec<String>,
+    /// Local directory, which must be new or empty
+    #[arg(long, value_name = "DIRECTORY")]
+    to: PathBuf,
+    #[command(flatten)]
+    choice: ChoiceArgs,
+}
+
+impl ChoiceArgs {
+    async fn open<'a>(&'a self, client: &'a Client) -> Result<(Backups<'a>, DataItemList)> {
+        let list = if self.place.from.is_some() {
+            DataItemList::default()
+        } else {
+            client.data_items().await?
+        };
+        Ok((
+            Backups::at(client, &self.place)
+                .await?
+                .select(self.backup.as_deref(), &list.cluster)?,
+            list,
+        ))
+    }
+}
+
+/// Writes an item's archive, or as much of it as the reader wants.
+async fn read(
+    client: &Client,
+    source: &Source,
+    item: &BackupItem,
+    mut output: impl Write,
+) -> Result<()> {
+    let mut archive = source.archive(client, item, &ProgressBar::hidden()).await?;
+    while let Some(frame) = archive.frame().await {
+        if output.write_all(&frame?.into_data().unwrap_or_default()).is_err() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn verify(client: &Client, global: &GlobalArgs, place: &PlaceArgs) -> Result<u8> {
+    let mut damage = Vec::new();
+    if place.from.is_none() {
+        note!("reading all data of the repository");
+        client
+            .use_repository(&RepositoryRequest::Verify, &<_>::default())
+            .await?
+            .all_data()
+            .await?;
+    } else {
+        let backups = Backups::at(client, place).await?;
+        for entry in &backups.entries {
+            let opened =
+                backups.source(entry).await.inspect_err(|error| damage.push(format!("{error:#}")));
+            let Ok(source) = opened else { continue };
+            note!("reading the backup of {}", source.made_at());
+            source.contents.missing().for_each(|item| note!("  it is partial, and lacks {item}"));
+            for item in &source.contents.items {
+                let error = read(client, &source, item, std::io::sink()).await.err();
+                damage.extend(error.map(|error| format!("{item}: {error:#}")));
+            }
+        }
+    }
+    ensure!(damage.is_empty(), "{}", damage.join("; "));
+    if global.json { print_json(&json!({"intact": true})) } else { print("no damage found\n") }
+        .map(|()| 0)
+}
+
+/// Passes a copy to the system's tar, which knows sparse files, devices and attributes.
+async fn run_tar(client: &Client, copy: &copies::Copy, tar: &mut Command) -> Result<()> {
+    note!("reading {} as of {}", copy.saved, copy.source.made_at());
+    let mut child = tar.stdin(Stdio::piped()).spawn().context("failed to run tar")?;
+    let input = child.stdin.take().context("tar has no input")?;
+    let sent = read(client, &copy.source, &copy.saved, input).await;
+    let status = child.wait()?;
+    sent?;
+    ensure!(status.success(), "tar has ended with {status}");
+    Ok(())
+}
+
+pub(super) async fn files(client: &Client, global: &GlobalArgs, args: &FilesArgs) -> Result<u8> {
+    ensure!(!global.json || args.item.is_none(), "the files of an item cannot be listed as JSON");
+    let (backups, list) = args.choice.open(client).await?;
+    if let Some(item) = &args.item {
+        let copy = copies::find_one(&backups, &list, item).await?;
+        return run_tar(client, &copy, Command::new("tar").args(["-tvf", "-"])).await.map(|()| 0);
+    }
+    let source = backups.source(&backups.entries[0]).await?;
+    note!("the backup of {}", source.made_at());
+    let items = &source.contents.items;
+    if global.json { print_json(&json!(items)) } else { report::print_items(items) }.map(|()| 0)
+}
+
+pub(super) async fn extract(client: &Client, args: &ExtractArgs) -> Result<u8> {
+    let to = &args.to;
+    ensure!(
+        !to.read_dir().is_ok_and(|mut entries| entries.next().is_some()),
+        "{} is not empty. Choose another directory for --to",
+        to.display()
+    );
+    let (backups, list) = args.choice.open(client).await?;
+    let copy = copies::find_one(&backups, &list, &args.item).await?;
+    std::fs::create_dir_all(to).with_context(|| format!("failed to create {}", to.display()))?;
+    let mut tar = Command::new("tar");
+    tar.args(["-xpf", "-", "--numeric-owner", "-C"]).arg(to);
+    if Command::new("tar")
+        .arg("--version")
+        .output()
+        .is_ok_and(|output| output.stdout.starts_with(b"tar (GNU"))
+    {
+        tar.args(["--xattrs", "--xattrs-include=*"]);
+    }
+    // restic names each file by its whole path in the snapshot.
+    let root = if copy.saved.is_archive {
+        "./".into()
+    } else {
+        format!("{}/", copy.saved.path.trim_start_matches('/'))
+    };
+    tar.args(
+        (!copy.saved.is_archive)
+            .then(|| format!("--strip-components={}", root.matches('/').count())),
+    );
+    tar.args(args.files.iter().map(|file| {
+        format!(
+            "{root}{}",
+            file.trim_start_matches(&root).trim_start_matches("./").trim_matches('/')
+        )
+    }));
+    run_tar(client, &copy, &mut tar)
+        .await
+        .with_context(|| format!("the files in {} are incomplete", to.display()))?;
+    if let Some(name) =
+        Path::new(&copy.saved.name).file_name().filter(|_| to.join(SINGLE_FILE).exists())
+    {
+        std::fs::rename(to.join(SINGLE_FILE), to.join(name))?;
+    }
+    note!("extracted to {}", to.display());
+    Ok(0)
+}

@@ -1,0 +1,244 @@
+//! The units of a backup, and what the cluster knows about their copies.
+
+use super::{App, AppId, BackupOptions, GroupId, HostDirectory, State, Time, Volume, VolumeSource};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::Path;
+
+/// Data that is saved, retained and restored by itself. It is written as `VOLUME` or `NODE:PATH`.
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema,
+)]
+#[serde(from = "String", into = "String")]
+#[schemars(with = "String")]
+pub enum DataItem {
+    Volume(String),
+    Path(HostDirectory),
+}
+
+/// An item that has a backup, or whose node was lost.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ItemRecord {
+    /// When the last scheduled backup with the item began.
+    pub scheduled: Option<Time>,
+    /// The same for a backup in a directory, with that directory on the client's computer.
+    pub directory: Option<(Time, String)>,
+    /// The project that binds the path.
+    pub project: Option<GroupId>,
+    /// What root had permitted at and below the path. The successor of a lost node gets the same.
+    pub grants: Vec<PathGrant>,
+    /// The name of the lost node that had the data. Earlier backups have a path under that name.
+    pub former_node: Option<String>,
+    /// No task mounts the path until it is restored. A volume's own record has such a flag.
+    pub awaits_restore: bool,
+}
+
+/// Root's permission for a group's apps to mount a path.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+pub struct PathGrant {
+    pub group: String,
+    pub path: String,
+    pub writable: bool,
+}
+
+impl ItemRecord {
+    pub fn saved_at(&self) -> Option<Time> {
+        self.scheduled.max(self.directory.as_ref().map(|(at, _)| *at))
+    }
+}
+
+impl From<String> for DataItem {
+    fn from(text: String) -> Self {
+        match text.split_once(":/") {
+            Some((node, path)) => Self::Path(HostDirectory {
+                node: node.into(),
+                path: format!("/{}", path.trim_end_matches('/')),
+            }),
+            None => Self::Volume(text),
+        }
+    }
+}
+
+impl From<DataItem> for String {
+    fn from(item: DataItem) -> Self {
+        item.to_string()
+    }
+}
+
+impl fmt::Display for DataItem {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Volume(name) => formatter.write_str(name),
+            Self::Path(HostDirectory { node, path }) => write!(formatter, "{node}:{path}"),
+        }
+    }
+}
+
+impl DataItem {
+    pub fn path(&self) -> Option<&HostDirectory> {
+        match self {
+            Self::Path(directory) => Some(directory),
+            Self::Volume(_) => None,
+        }
+    }
+
+    /// Returns the arguments with which `bramble restore` names the item.
+    pub fn flag(&self) -> String {
+        match self {
+            Self::Volume(name) => format!("--volume {name}"),
+            Self::Path(_) => format!("--path '{}'", self.to_string().replace('\'', r"'\''")),
+        }
+    }
+}
+
+impl HostDirectory {
+    pub fn contains(&self, path: &str) -> bool {
+        Path::new(path).starts_with(&self.path)
+    }
+
+    /// Whether a task of `app` on the directory's node mounts it or a part of it.
+    pub fn is_mounted_by(&self, app: &App) -> bool {
+        app.pinned_node().is_none_or(|node| node == self.node)
+            && app.bound_paths().chain(app.host_paths()).any(|path| self.contains(path))
+    }
+}
+
+impl App {
+    /// Returns the host volumes. A relative path is in the task's sandbox, and is not included.
+    pub fn host_paths(&self) -> impl Iterator<Item = &str> {
+        let volumes = self.container.iter().flat_map(|container| &container.volumes);
+        let of_app = volumes.filter_map(|volume| match volume {
+            Volume::Host { host_path, .. } => Some(host_path),
+            _ => None,
+        });
+        let of_pod =
+            self.pod.iter().flat_map(|pod| &pod.volumes).filter_map(|volume| {
+                match &volume.source {
+                    VolumeSource::Host(path) => Some(path),
+                    _ => None,
+                }
+            });
+        of_app.chain(of_pod).map(String::as_str).filter(|path| path.starts_with('/'))
+    }
+}
+
+impl State {
+    /// Returns the paths that services bind, each with its project. A parent sorts before its children.
+    pub fn bound_directories(&self) -> BTreeMap<HostDirectory, GroupId> {
+        let paths = self
+            .apps
+            .values()
+            .flat_map(|record| record.app.bound_paths().map(|path| (&record.app, path)));
+        paths
+            .filter_map(|(app, path)| {
+                let directory =
+                    HostDirectory { node: app.pinned_node()?.into(), path: path.into() };
+                Some((directory, GroupId::parent_of(app.id.as_str())?))
+            })
+            .collect()
+    }
+
+    /// Returns the items that the user has not deleted, whether or not a backup with these options can copy them.
+    pub fn data_items(&self, options: &BackupOptions) -> BTreeSet<DataItem> {
+        let is_down = |id: &GroupId| {
+            let mut services =
+                self.projects.get(id).into_iter().flat_map(|record| record.spec.services.keys());
+            services.any(|service| !self.apps.contains_key(service))
+        };
+        let dormant = self.backup_items.iter().filter(|(_, record)| {
+            record.awaits_restore || record.project.as_ref().is_some_and(is_down)
+        });
+        let mut paths = options.host_directories.clone();
+        paths.extend(dormant.filter_map(|(item, _)| item.path().cloned()));
+        for bound in self.bound_directories().into_keys() {
+            if !paths.iter().any(|parent| parent.node == bound.node && parent.contains(&bound.path))
+            {
+                paths.insert(bound);
+            }
+        }
+        let volumes = self.volumes.values().map(|volume| DataItem::Volume(volume.name.clone()));
+        volumes.chain(paths.into_iter().map(DataItem::Path)).collect()
+    }
+
+    /// Returns the items of any backup so far, and those that the next one would have.
+    pub fn all_data_items(&self) -> BTreeSet<DataItem> {
+        let mut options = self
+            .backups
+            .as_ref()
+            .map(|backups| backups.settings.options.clone())
+            .unwrap_or_default();
+        options
+            .host_directories
+            .extend(self.backup_items.keys().filter_map(DataItem::path).cloned());
+        self.data_items(&options)
+    }
+
+    /// Returns an item's record, completed from that of its volume.
+    pub fn item_record(&self, item: &DataItem) -> ItemRecord {
+        let mut record = self.backup_items.get(item).cloned().unwrap_or_default();
+        if let DataItem::Volume(name) = item
+            && let Some((_, volume)) = self.volume_named(name)
+        {
+            (record.scheduled, record.awaits_restore) =
+                (volume.backed_up_at, volume.awaits_restore);
+        }
+        record
+    }
+
+    /// Returns the name that an item had before its node was replaced.
+    pub fn former_item(&self, item: &DataItem) -> Option<DataItem> {
+        let node = self.backup_items.get(item)?.former_node.clone()?;
+        Some(DataItem::Path(HostDirectory { node, path: item.path()?.path.clone() }))
+            .filter(|former| former != item)
+    }
+
+    pub fn awaited_paths(&self) -> impl Iterator<Item = &HostDirectory> {
+        self.backup_items
+            .iter()
+            .filter(|(_, record)| record.awaits_restore)
+            .filter_map(|(item, _)| item.path())
+    }
+
+    pub fn apps_mounting<'a>(
+        &'a self,
+        directory: &'a HostDirectory,
+    ) -> impl Iterator<Item = &'a AppId> {
+        self.apps
+            .iter()
+            .filter(|(_, record)| directory.is_mounted_by(&record.app))
+            .map(|(id, _)| id)
+    }
+
+    /// Returns the instances of apps whose tasks mount a directory.
+    pub fn instances_mounting(&self, directory: &HostDirectory) -> Vec<super::InstanceId> {
+        let tasks = self
+            .agent_named(&directory.node)
+            .into_iter()
+            .flat_map(|agent| self.tasks_on(&agent.id));
+        let users = tasks.map(|(instance, _)| instance).filter(|instance| {
+            instance.owner.is_app()
+                && self.app_of(instance).is_some_and(|app| directory.is_mounted_by(app))
+        });
+        users.map(|instance| instance.id.clone()).collect()
+    }
+
+    /// Returns the top-level group to which an item belongs.
+    pub fn project_of_item(&self, item: &DataItem) -> Option<GroupId> {
+        let path = match item {
+            DataItem::Volume(name) => self.volume_named(name)?.1.scope.clone(),
+            DataItem::Path(directory) => {
+                let binder = self.apps.values().map(|record| &record.app).find(|app| {
+                    app.pinned_node() == Some(&directory.node)
+                        && app.bound_paths().any(|path| path == directory.path)
+                });
+                let Some(app) = binder else { return self.backup_items.get(item)?.project.clone() };
+                app.id.to_string()
+            }
+        };
+        path.split('/')
+            .nth(1)
+            .filter(|name| !name.is_empty())
+            .map(|name| GroupId::new(format!("/{name}")))
+    }
+}

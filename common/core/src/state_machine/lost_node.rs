@@ -1,0 +1,178 @@
+//! Keeps apps from starting without the data of a lost node, and gives that node's place to another.
+
+use super::{instances, volume_owners};
+use crate::backup::repin;
+use crate::command::Rejection;
+use crate::event::Event;
+use crate::level;
+use crate::model::{AgentId, DataItem, HostDirectory, OperationKind, State, VolumeId};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Which data of a lost node its apps wait for.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Awaited {
+    BackedUp,
+    /// The user may have a backup that the cluster does not know.
+    Unknown,
+    All,
+}
+
+impl Awaited {
+    fn includes(self, state: &State, item: &DataItem) -> bool {
+        let record = state.item_record(item);
+        let is_known = record.awaits_restore || record.saved_at().is_some();
+        state.supports(level::NODE_LOSS)
+            && (self == Self::All || is_known == (self == Self::BackedUp))
+    }
+}
+
+/// Marks the paths of the node named `node`, which would otherwise be empty on the next node with that name.
+pub(super) fn await_paths(state: &mut State, node: &str, awaited: Awaited) {
+    for item in state.all_data_items() {
+        if item.path().is_some_and(|path| path.node == node) && awaited.includes(state, &item) {
+            let project = state.project_of_item(&item);
+            let record = state.backup_items.entry(item).or_default();
+            (record.awaits_restore, record.project) = (true, project);
+            record.former_node.get_or_insert_with(|| node.into());
+        }
+    }
+}
+
+/// Marks the volumes of which only an agent has a copy. Call this before [`volume_owners::leave_node`].
+pub(super) fn await_volumes(state: &mut State, agent_id: &AgentId, awaited: Awaited) -> Vec<Event> {
+    let is_lost = |id: &&VolumeId| {
+        state.volumes.get(id).is_some_and(|volume| {
+            volume.node.as_ref() == Some(agent_id)
+                && volume.seed.is_none()
+                && volume.replicas.values().all(|replica| !replica.state.is_complete())
+        })
+    };
+    let saved = state.volumes.iter().filter(|(id, volume)| {
+        let is_used = volume.instance_of.is_none() || volume.retention.is_none();
+        is_lost(id) && is_used && awaited.includes(state, &DataItem::Volume(volume.name.clone()))
+    });
+    let mut ids: BTreeSet<VolumeId> = saved.map(|(id, _)| id.clone()).collect();
+    // An instance keeps either all of its volumes or none.
+    for reservation in state.instances.values().flat_map(|instance| &instance.reservation) {
+        if reservation.volume_ids().any(|id| ids.contains(id)) {
+            ids.extend(reservation.volume_ids().filter(is_lost).cloned());
+        }
+    }
+    let (node, mut events) = (state.agent_name(agent_id), Vec::new());
+    for id in ids {
+        events.extend(volume_owners::evict(state, &id, "its node was removed"));
+        let Some(volume) = state.volumes.get_mut(&id) else { continue };
+        volume.awaits_restore = true;
+        if volume.instance_of.is_some() {
+            // The ID stays, so only the epoch keeps the old disk from being adopted.
+            volume.reset();
+            volume.epoch += 1;
+        }
+        state.backup_items.entry(DataItem::Volume(volume.name.clone())).or_default().former_node =
+            Some(node.clone());
+    }
+    events
+}
+
+pub(super) fn replace(
+    state: &mut State,
+    (old, old_id): (&str, Option<&AgentId>),
+    new_id: &AgentId,
+) -> Result<Vec<Event>, Rejection> {
+    let new = state
+        .agents
+        .get(new_id)
+        .ok_or_else(|| Rejection::AgentUnknown(new_id.clone()))?
+        .name
+        .clone();
+    let mut events = Vec::new();
+    if let Some(old_id) = old_id {
+        if state.is_reachable(old_id) {
+            return Err(crate::command::VolumeRejection::Outdated.into());
+        }
+        events.extend(await_volumes(state, old_id, Awaited::All));
+        events.extend(volume_owners::leave_node(state, old_id));
+        if let Some(settings) = state.agent_settings.get(old_id).cloned() {
+            state.agent_settings.entry(new_id.clone()).or_insert(settings);
+        }
+    }
+    if old != new {
+        await_paths(state, old, Awaited::All);
+        rename(state, old, &new);
+    } else if old_id.is_some() {
+        // The others have waited since the new node joined.
+        await_paths(state, old, Awaited::Unknown);
+    }
+    let paths: Vec<_> = state.awaited_paths().filter(|path| path.node == new).cloned().collect();
+    for path in paths {
+        events.extend(instances::decommission(state, &state.instances_mounting(&path)));
+    }
+    gather_volumes(state, old, (new_id, &new));
+    Ok(events)
+}
+
+/// Replaces a node's name wherever it ties something to that node.
+fn rename(state: &mut State, old: &str, new: &str) {
+    let successor = |name: &str| (name == old).then(|| new.to_string());
+    let apps = state
+        .apps
+        .values_mut()
+        .flat_map(|record| record.versions.iter_mut().chain([&mut record.app]));
+    let jobs = state.jobs.values_mut().map(|record| &mut Arc::make_mut(record).job.app);
+    apps.chain(jobs).for_each(|app| repin(app, successor));
+    let specs = state.projects.values_mut().map(|record| &mut Arc::make_mut(record).spec);
+    let pins = specs.flat_map(|spec| {
+        spec.services.values_mut().flat_map(|service| &mut service.pin).chain(&mut spec.home)
+    });
+    let repository =
+        state.backups.iter_mut().flat_map(|backups| &mut backups.settings.repository.node);
+    pins.chain(repository).filter(|name| *name == old).for_each(|name| *name = new.into());
+    let moved = |path: &HostDirectory| HostDirectory {
+        node: successor(&path.node).unwrap_or(path.node.clone()),
+        path: path.path.clone(),
+    };
+    if let Some(backups) = &mut state.backups {
+        let directories = &mut backups.settings.options.host_directories;
+        *directories = directories.iter().map(moved).collect();
+    }
+    let paths: Vec<_> = state
+        .backup_items
+        .keys()
+        .filter_map(DataItem::path)
+        .filter(|path| path.node == old)
+        .cloned()
+        .collect();
+    for path in paths {
+        let Some(mut record) = state.backup_items.remove(&DataItem::Path(path.clone())) else {
+            continue;
+        };
+        record.former_node = Some(old.into());
+        state.backup_items.insert(DataItem::Path(moved(&path)), record);
+    }
+    if let Some(settings) = state.settings.nodes.remove(old) {
+        state.settings.nodes.entry(new.into()).or_insert(settings);
+    }
+}
+
+/// Gives the new node the lost volumes, and moves those there that have failed over but are needed with them.
+fn gather_volumes(state: &mut State, old: &str, (new_id, new): (&AgentId, &str)) {
+    let lost = state.volumes.iter().filter(|(_, volume)| {
+        let record = state.backup_items.get(&DataItem::Volume(volume.name.clone()));
+        volume.awaits_restore
+            && volume.node.is_none()
+            && record.is_some_and(|record| record.former_node.as_deref() == Some(old))
+    });
+    let lost: Vec<VolumeId> = lost.map(|(id, _)| id.clone()).collect();
+    let pinned =
+        state.volume_users().into_iter().filter(|user| user.app.pinned_node() == Some(new));
+    let needed = state.volume_group(pinned.flat_map(|user| user.volumes).chain(&lost)).0;
+    let needed: Vec<VolumeId> = needed.into_iter().cloned().collect();
+    for id in &lost {
+        state.volumes.update(id, |volume| volume.node = Some(new_id.clone()));
+    }
+    for id in needed {
+        // Most are there already. For any other, `why` names the move.
+        let _ = volume_owners::begin(state, &id, &OperationKind::Move { to: new_id.clone() });
+    }
+}

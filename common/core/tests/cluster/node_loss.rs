@@ -1,0 +1,110 @@
+//! Predictions of the loss of a node, and what then happens to its data.
+
+use crate::backups::cluster;
+use crate::harness::*;
+use bramble_core::backup::{CopyMethod, plan_backup};
+use bramble_core::command::{BackupChange, Command};
+use bramble_core::deploy::{Holdings, last_copies, missing_copies};
+use bramble_core::model::*;
+use bramble_core::what_if::{BestCopy, Facts, Loss, Risk, loss_of};
+
+fn host_of(cluster: &TestCluster, app: &str) -> String {
+    cluster.instances(app)[0].task.as_ref().expect("the app has a task").host.clone()
+}
+
+fn loss(cluster: &TestCluster, node: &str, holdings: &Holdings) -> Loss {
+    let voters = &cluster.state.nodes.keys().map(|id| (id.clone(), true)).collect();
+    let facts = Facts {
+        state: &cluster.state,
+        offers: &cluster.offers(),
+        reports: &<_>::default(),
+        holdings,
+        voters,
+    };
+    loss_of(&facts, &NodeId::new(node))
+}
+
+fn deployed(nodes: &[&str], apps: impl IntoIterator<Item = App>) -> TestCluster {
+    let mut cluster = cluster(nodes);
+    for app in apps {
+        cluster.create(app);
+    }
+    cluster.finish();
+    cluster
+}
+
+#[test]
+fn an_app_moves_only_with_a_quorum_and_with_room() {
+    let outcome = |nodes: &[&str], instances| {
+        let mut web = app("/web", instances);
+        web.resources.cpus_milli = 600;
+        let cluster = deployed(nodes, [web]);
+        loss(&cluster, &host_of(&cluster, "/web"), &Holdings::default()).apps.pop_first().unwrap().1
+    };
+    let moved = outcome(&["a", "b", "c"], 1);
+    assert_eq!((moved.running, moved.moves_to.len(), moved.risk), (1, 1, None));
+    let crowded = outcome(&["a", "b", "c"], 3);
+    assert!(
+        crowded.running == 2
+            && matches!(&crowded.risk, Some(Risk::NoNodeFits(nodes)) if nodes.len() == 2),
+        "{crowded:?}"
+    );
+    let stuck = outcome(&["a", "b"], 1);
+    assert_eq!((stuck.running, stuck.risk), (0, Some(Risk::NoQuorum)));
+}
+
+#[test]
+fn an_instance_waits_for_its_lost_volume_only_if_a_backup_has_it() {
+    for is_saved in [false, true] {
+        let mut cluster = deployed(&["a", "b", "c"], [resident("/db", 1, 8)]);
+        let (node, item) =
+            (host_of(&cluster, "/db"), cluster.state.all_data_items().pop_first().unwrap());
+        let items = Vec::from_iter(is_saved.then(|| (item.clone(), Vec::new())));
+        cluster.must(Command::ChangeBackups(BackupChange::Saved {
+            started_at: Time(1),
+            directory: None,
+            options: <_>::default(),
+            items,
+        }));
+        let predicted = loss(&cluster, &node, &Holdings::default());
+        assert_eq!(predicted.data[&item] != BestCopy::None, is_saved);
+        assert!(matches!(predicted.apps[&AppId::new("/db")].risk, Some(Risk::SingleCopy { .. })));
+        cluster.remove_node(&node);
+        cluster.clock += 400_000;
+        cluster.settle();
+        assert_eq!(cluster.place().decisions.is_empty(), is_saved);
+        assert_eq!(cluster.state.item_record(&item).awaits_restore, is_saved);
+    }
+}
+
+#[test]
+fn a_label_chooses_the_pause_of_its_app() {
+    let mut db = resident("/db", 1, 8);
+    db.labels.extend([
+        ("BRAMBLE_BACKUP_COPY".into(), "pause".into()),
+        ("BRAMBLE_BACKUP_PAUSE_LIMIT".into(), "1m".into()),
+    ]);
+    let cluster = deployed(&["a"], [db, resident("/dns", 1, 8)]);
+    let options = BackupOptions { plain_volumes: Some(PlainVolumeCopy::Live), ..<_>::default() };
+    let sets = plan_backup(&cluster.state, &options).unwrap().sets;
+    assert_eq!((sets[0].items[0].method, sets[0].pause_limit_ms), (CopyMethod::Paused, 60_000));
+    assert_eq!(sets[1].items[0].method, CopyMethod::Live);
+}
+
+#[test]
+fn an_unused_loaded_image_is_copied_only_when_its_node_leaves() {
+    let (mut cluster, mut holdings) = (cluster(&["a", "b"]), Holdings::default());
+    let (name, digests, holder) =
+        ("docker.io/library/mine:1", ["sha256:1".to_string()], AgentId::new("a"));
+    cluster
+        .state
+        .image_names
+        .insert(name.into(), ImageName { digests: digests.clone().into(), since: Time(0) });
+    holdings.add(&holder, name, &digests, 1);
+    holdings.add(&AgentId::new("b"), "docker.io/library/mine:2", &digests, 1);
+    assert_eq!(missing_copies(&cluster.state, &holdings, true), []);
+    let last = last_copies(&cluster.state, &holdings, &holder, false);
+    assert_eq!(last[0].candidates, [AgentId::new("b")]);
+    cluster.must(Command::Drain { agent_id: holder });
+    assert_eq!(missing_copies(&cluster.state, &holdings, false), last);
+}

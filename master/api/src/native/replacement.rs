@@ -1,0 +1,129 @@
+//! Replaces a lost node with another.
+
+use super::what_if::data_view;
+use super::{agents, backups, invalid, members, parse, volumes};
+use crate::call::RequestContext;
+use crate::change;
+use crate::error::ApiError;
+use crate::transport::reply::{self, Reply};
+use axum::body::Body;
+use bramble_core::command::{BackupChange, Command};
+use bramble_core::model::{Agent, AgentId, DataItem, HostDirectory, State};
+use bramble_core::{level, what_if};
+use bramble_protocol::native::{NodeReplacement, ReplaceRequest};
+use bramble_protocol::operations as op;
+use http::StatusCode;
+
+struct Succession {
+    old: String,
+    /// `None` if the node has been removed.
+    old_id: Option<AgentId>,
+    new: Agent,
+}
+
+fn succession(state: &State, lost: &str, successor: Option<&str>) -> Result<Succession, ApiError> {
+    let unreachable = state.agents.values().find(|agent| agent.name == lost && !agent.reachable);
+    let is_removed = state.removed.values().any(|node| node.name == lost);
+    let (old, old_id) = match unreachable.map_or_else(|| agents::find(state, lost), Ok) {
+        // A node with the name of a removed one is its own successor.
+        Ok(agent) if agent.reachable && is_removed && successor.is_none_or(|name| name == lost) => {
+            (lost.to_string(), None)
+        }
+        Ok(agent) => (agent.name.clone(), Some(agent.id.clone())),
+        Err(ApiError::AgentUnknown(_)) if is_removed => (lost.to_string(), None),
+        Err(ApiError::Ambiguous { .. }) if state.agent_named(lost).is_some() => {
+            return Err(still_running(lost));
+        }
+        Err(error) => return Err(error),
+    };
+    if old_id.as_ref().is_some_and(|id| state.is_reachable(id)) {
+        return Err(still_running(&old));
+    }
+    let new = match successor {
+        Some(name) => Some(agents::find_current(state, name)?),
+        None => state.agent_named(&old),
+    };
+    let new = new.filter(|new| new.reachable && !state.is_draining(&new.id)).cloned().ok_or_else(|| {
+        invalid("node", format!("must name the node that replaces {old}, which must be reachable and not drained"))
+    })?;
+    let items = state.all_data_items();
+    let lost_paths =
+        items.iter().filter_map(DataItem::path).filter(|path| path.node == old && old != new.name);
+    let mut moved = lost_paths
+        .map(|path| DataItem::Path(HostDirectory { node: new.name.clone(), ..path.clone() }));
+    match moved.find(|item| items.contains(item)) {
+        Some(item) => {
+            Err(ApiError::Volume(format!("{item} has data of its own. Choose another node")))
+        }
+        None => Ok(Succession { old, old_id, new }),
+    }
+}
+
+fn still_running(node: &str) -> ApiError {
+    ApiError::Volume(format!(
+        "{node} still responds, so its data is newer than any copy. Move it with `bramble node drain {node} \
+         --move-volumes`, or switch the node off and wait until it is unreachable"
+    ))
+}
+
+/// Returns the items of a lost node that wait for a restore.
+fn awaited(state: &State, old: &str) -> Vec<DataItem> {
+    let items = backups::data_items(state).items.into_iter();
+    items
+        .filter(|view| view.awaits_restore && view.former_node.as_deref() == Some(old))
+        .map(|view| view.item)
+        .collect()
+}
+
+pub(crate) async fn replace_node(
+    call: &RequestContext,
+    body: Body,
+    op: &op::ReplaceNode,
+) -> Result<Reply, ApiError> {
+    call.require_level(level::NODE_LOSS, "replacements of nodes")?;
+    let (request, api): (ReplaceRequest, _) = (parse(call, body).await?, call.api());
+    let Succession { old, old_id, new } =
+        api.store.read(|state| succession(state, &op.agent, request.node.as_deref()))?;
+    if old_id
+        .as_ref()
+        .is_some_and(|id| members::unreachable_nodes(call, &[id.to_string()]).is_empty())
+    {
+        return Err(still_running(&old));
+    }
+    let date = api.store.date();
+    let data = api.store.read(|state| {
+        let on_node = old_id.as_ref().map(|id| {
+            api.leader_state.volumes.read(|reports| what_if::data_on(state, reports, id))
+        });
+        let mut data = on_node.unwrap_or_default();
+        data.extend(
+            awaited(state, &old)
+                .into_iter()
+                .map(|item| (item.clone(), what_if::best_backup(state, &item, &old))),
+        );
+        data.into_iter().map(|(item, copy)| data_view(state, item, copy, date)).collect()
+    });
+    let view = NodeReplacement { old: old.clone(), new: new.name, data };
+    if op.dry_run {
+        return Ok(reply::json(StatusCode::OK, &view));
+    }
+    if let Some(id) = &old_id {
+        volumes::take_from(call, id.as_str(), true).await?;
+    }
+    let replace = BackupChange::ReplaceNode { old, old_id: old_id.clone(), new: new.id };
+    change::commit(call, Command::ChangeBackups(replace)).await?;
+    if let Some(id) = &old_id {
+        members::remove_node(call, id.as_str(), true).await?;
+    }
+    let items = api.store.read(|state| awaited(state, &view.old));
+    if request.restore && !items.is_empty() {
+        backups::restore_items(call, items, None).await.map_err(|error| {
+            ApiError::Volume(format!(
+                "{} was replaced, but apps still wait for data: {}",
+                view.old,
+                error.message()
+            ))
+        })?;
+    }
+    Ok(reply::json(StatusCode::OK, &view))
+}

@@ -1,0 +1,239 @@
+//! Describes what the loss of a node would cost, with a remedy for each risk.
+
+use super::{agents, members, stream_permit};
+use crate::call::RequestContext;
+use crate::error::ApiError;
+use crate::transport::reply::{self, Reply};
+use bramble_core::autopilot::RaftRole;
+use bramble_core::model::{AppId, DataItem, NodeId, State, Time};
+use bramble_core::units::format_age;
+use bramble_core::what_if::{AppOutcome, BestCopy, Facts, Risk, loss_of};
+use bramble_protocol::native::{AppFate, AppLossView, CopyKind, DataLossView, NodeLossView};
+use http::StatusCode;
+use std::collections::BTreeMap;
+
+/// Each node takes a copy of the state.
+const NODES_MAX: usize = 100;
+/// The number of nodes whose reasons against an app are listed.
+const BLOCKERS_MAX: usize = 3;
+
+pub(crate) async fn what_if(call: &RequestContext, node: Option<&str>) -> Result<Reply, ApiError> {
+    Ok(reply::json(StatusCode::OK, &losses(call, node).await?))
+}
+
+pub(crate) async fn losses(
+    call: &RequestContext,
+    node: Option<&str>,
+) -> Result<Vec<NodeLossView>, ApiError> {
+    // Only the leader has the offers and reports.
+    let (api, permit) = (call.api(), stream_permit(&call.shared)?);
+    let roster = api.roster().filter(|_| call.shared.is_leader()).ok_or(ApiError::NoLeader)?;
+    let (masters, state) = (members::views(call)?, api.store.read(State::clone));
+    let responds = |id: &NodeId| {
+        masters.iter().any(|master| master.id == id.as_str() && members::is_responsive(master))
+    };
+    let voters = roster
+        .membership
+        .members()
+        .into_iter()
+        .filter(|member| member.raft_role == RaftRole::Voter);
+    let voters: BTreeMap<NodeId, bool> =
+        voters.map(|member| (member.id.clone(), responds(&member.id))).collect();
+    let nodes = select(&state, node)?;
+    let (offers, holdings) =
+        (api.leader_state.offers.current(), api.leader_state.images.holdings());
+    let (reports, date) = (api.leader_state.volumes.read(Clone::clone), api.store.date());
+    let predict = move || {
+        let _permit = permit;
+        let facts = Facts {
+            state: &state,
+            offers: &offers,
+            reports: &reports,
+            holdings: &holdings,
+            voters: &voters,
+        };
+        nodes.into_iter().map(|(name, id)| loss_view(&facts, name, &id, date)).collect()
+    };
+    tokio::task::spawn_blocking(predict).await.map_err(|_| ApiError::NoLeader)
+}
+
+/// Returns the names and IDs of one node or of all.
+fn select(state: &State, wanted: Option<&str>) -> Result<Vec<(String, NodeId)>, ApiError> {
+    let masters = state.nodes.values().filter(|node| !state.agents.contains_key(&node.id.agent()));
+    let mut nodes: Vec<_> = masters.map(|node| (node.name.clone(), node.id.clone())).collect();
+    nodes.retain(|(name, id)| wanted.is_none_or(|wanted| name == wanted || id.as_str() == wanted));
+    let agents = match wanted {
+        Some(_) if !nodes.is_empty() => Vec::new(),
+        Some(name) => vec![agents::find_current(state, name)?],
+        None => state.agents.values().collect(),
+    };
+    nodes.extend(
+        agents.into_iter().map(|agent| (agent.name.clone(), NodeId::new(agent.id.as_str()))),
+    );
+    nodes.sort();
+    if nodes.len() > NODES_MAX {
+        return Err(ApiError::Argument(format!(
+            "name a node, because the cluster has more than {NODES_MAX}"
+        )));
+    }
+    Ok(nodes)
+}
+
+fn loss_view(facts: &Facts<'_>, node: String, id: &NodeId, date: Time) -> NodeLossView {
+    let (state, loss) = (facts.state, loss_of(facts, id));
+    let remedy = if facts.voters.values().all(|responds| *responds) {
+        "run at least three masters"
+    } else {
+        "start or replace the masters that are down"
+    };
+    NodeLossView {
+        id: id.to_string(),
+        quorum_holds: loss.has_quorum,
+        quorum_remedy: (!loss.has_quorum).then(|| remedy.into()),
+        apps: loss
+            .apps
+            .iter()
+            .map(|(app, outcome)| app_view(state, (&node, remedy), app, outcome))
+            .collect(),
+        data: loss
+            .data
+            .into_iter()
+            .map(|(item, copy)| data_view(state, item, copy, date))
+            .collect(),
+        node,
+    }
+}
+
+fn app_view(
+    state: &State,
+    context: (&str, &str),
+    app: &AppId,
+    outcome: &AppOutcome,
+) -> AppLossView {
+    let moves_to: Vec<String> = outcome.moves_to.iter().map(|id| state.agent_name(id)).collect();
+    let (fate, summary) = match (outcome.running, moves_to.join(", "), outcome.delay_ms / 1000) {
+        (0, ..) => (AppFate::Down, "stays down".into()),
+        (count, nodes, _) if nodes.is_empty() => {
+            (AppFate::Continues, format!("continues with {count} of its tasks"))
+        }
+        (_, nodes, 0) => (AppFate::Moves, format!("moves to {nodes}")),
+        (_, nodes, seconds) => {
+            (AppFate::Moves, format!("moves to {nodes} after {}", format_age(seconds)))
+        }
+    };
+    let (reason, remedy) =
+        outcome.risk.as_ref().map(|risk| describe(state, context, app, risk)).unzip();
+    let joint = if fate == AppFate::Moves { ", but" } else { ":" };
+    let message = reason.map_or(summary.clone(), |reason| format!("{summary}{joint} {reason}"));
+    AppLossView { app: app.to_string(), outcome: fate, moves_to, message, remedy }
+}
+
+/// Returns a risk and its remedy.
+fn describe(
+    state: &State,
+    (node, quorum_remedy): (&str, &str),
+    app: &AppId,
+    risk: &Risk,
+) -> (String, String) {
+    match risk {
+        Risk::NoQuorum => ("the masters have no quorum".into(), quorum_remedy.into()),
+        Risk::SingleCopy { volume } => (
+            format!("volume {volume} has no replica"),
+            format!("bramble volume update {volume} --size SIZE --copies 2 --failover auto"),
+        ),
+        Risk::ManualFailover { volume } => (
+            format!("volume {volume} waits for `bramble volume failover`"),
+            format!("bramble volume update {volume} --failover auto"),
+        ),
+        Risk::FailoverBlocked { volume, obstacle } => (
+            format!("volume {volume} cannot fail over, because {obstacle}"),
+            format!("remove that obstacle; see `bramble volume inspect {volume}`"),
+        ),
+        Risk::Pinned => (
+            format!("it is pinned to {node}"),
+            format!("after the loss, run `bramble node replace {node} NEW`"),
+        ),
+        Risk::NeverReplaced => (
+            "its unreachableStrategy is disabled".into(),
+            "set an unreachableStrategy with a time".into(),
+        ),
+        Risk::Deploying => ("its deployment has not finished".into(), format!("bramble why {app}")),
+        Risk::NoNodeFits(blockers) => {
+            let reasons = blockers.iter().filter_map(|(id, reasons)| {
+                Some(format!("; {}: {}", state.agent_name(id), reasons.first()?.describe()))
+            });
+            let reasons: String = reasons.take(BLOCKERS_MAX).collect();
+            (
+                format!("a task fits no other node{reasons}"),
+                "add a node that fits, or lower the app's requirements".into(),
+            )
+        }
+        Risk::ImageLost { image } => (
+            format!("no other node has the image {image}"),
+            "load it onto another node with `bramble image load`".into(),
+        ),
+        Risk::NeedsRegistry { image } => (
+            format!("only if its registry still serves {image}"),
+            "wait for its spare copy, which needs the setting spare-images and free disk space"
+                .into(),
+        ),
+        Risk::HostPath { path } => (
+            format!("without the files in {node}:{path}"),
+            "use a replicated volume for data, or pin the app".into(),
+        ),
+    }
+}
+
+pub(super) fn data_view(state: &State, item: DataItem, best: BestCopy, date: Time) -> DataLossView {
+    let seconds = |at: Time| date.since_ms(at) / 1000;
+    let age = |at: Time| format_age(seconds(at));
+    let view = |copy, at: Option<Time>, message: String, remedy: Option<&str>| DataLossView {
+        item: item.clone(),
+        copy,
+        age_seconds: at.map(seconds),
+        directory: None,
+        message,
+        remedy: remedy.map(str::to_string),
+    };
+    match best {
+        BestCopy::Replica { agent_id, taken_at } => {
+            let message = format!(
+                "has a replica on {}, whose snapshot is {} old",
+                state.agent_name(&agent_id),
+                age(taken_at)
+            );
+            view(CopyKind::Replica, Some(taken_at), message, None)
+        }
+        BestCopy::Backup { started_at, directory } => {
+            let message = format!(
+                "has a backup in {}, which is {} old",
+                directory.as_deref().unwrap_or("the repository"),
+                age(started_at)
+            );
+            DataLossView { directory, ..view(CopyKind::Backup, Some(started_at), message, None) }
+        }
+        BestCopy::BackupOnNode { started_at } => {
+            let message =
+                format!("has its only backup on the same node, which is {} old", age(started_at));
+            view(
+                CopyKind::None,
+                Some(started_at),
+                message,
+                Some("keep the repository on a separate disk, or off-site"),
+            )
+        }
+        BestCopy::None => {
+            let remedy = if state.backups.is_some() {
+                "run `bramble backup run`, and do not exclude it"
+            } else {
+                "bramble backup schedule"
+            };
+            view(
+                CopyKind::None,
+                None,
+                "is lost: it has no replica and no known backup".into(),
+                Some(remedy),
+            )
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The dialogs that show what the loss of a node would cost, and that replace a lost one.
+
+use crate::components::{Form, Select, Tone, badge, dialog, opener, part_on_request};
+use crate::context::Context;
+use crate::texts::Language;
+use bramble_core::model::Agent;
+use bramble_protocol::native::{AppFate, CopyKind, NodeLossView};
+use bramble_protocol::operations::{self as op, Operation};
+use maud::{Markup, html};
+use serde_json::{Value, json};
+
+pub(super) fn what_if_button(t: Language) -> Markup {
+    let content = html! {
+        (part_on_request(&op::UiWhatIf::new().route().uri, t.loading()))
+        div.row.end { button.button type="button" data-close { (t.close()) } }
+    };
+    html! { (opener("what-if", "button", t.what_if(), &Value::Null)) (dialog("what-if", t.what_if_title(), content)) }
+}
+
+pub(super) fn replace_button(context: &Context<'_>, lost: &Agent) -> Markup {
+    let (t, id, mut candidates) = (context.t, format!("replace-{}", lost.id), context.nodes());
+    candidates.retain(|agent| agent.reachable && !context.state.is_draining(&agent.id));
+    candidates
+        .sort_by_key(|agent| (agent.name != lost.name, context.state.tasks_on(&agent.id).count()));
+    let options: Vec<_> =
+        candidates.iter().map(|agent| (agent.id.as_str(), agent.name.as_str())).collect();
+    let (title, body) = (
+        format!("{}: {}", t.replace_node(), lost.name),
+        json!({"node": "{node}", "restore": true}),
+    );
+    let form = Form {
+        submit: t.replace_node(),
+        ..Form::new(&title, op::ReplaceNode::new(lost.id.as_str()), body)
+    };
+    let fields = html! {
+        p { (t.replace_node_hint()) }
+        (part_on_request(&op::UiWhatIf::new().node(Some(lost.id.as_str())).route().uri, t.loading()))
+        (Select { label: t.successor_node(), name: "node", options: &options })
+    };
+    html! { (opener(&id, "button", t.replace_node(), &Value::Null)) (form.dialog(t, &id, fields)) }
+}
+
+fn line(badge: Markup, text: &str, remedy: Option<&String>) -> Markup {
+    html! { p { (badge) " " span lang="en" { (text) @if let Some(remedy) = remedy { small.line { (remedy) } } } } }
+}
+
+pub fn what_if(t: Language, losses: &[NodeLossView]) -> String {
+    let markup = html! {
+        div.stack { @for loss in losses {
+            h3 { (loss.node) }
+            @let quorum = if loss.quorum_holds { badge(Tone::Ok, t.quorum_holds()) } else { badge(Tone::Bad, t.quorum_is_lost()) };
+            (line(quorum, "", loss.quorum_remedy.as_ref()))
+            @for app in &loss.apps {
+                @let fate = if app.outcome == AppFate::Down { badge(Tone::Bad, t.stays_down()) } else { badge(Tone::Ok, t.survives()) };
+                (line(fate, &format!("{} {}", app.app, app.message), app.remedy.as_ref()))
+            }
+            @for data in &loss.data {
+                @let copy = if data.copy == CopyKind::None { badge(Tone::Bad, t.has_no_copy()) } else { badge(Tone::Ok, t.has_copy()) };
+                (line(copy, &format!("{} {}", data.item, data.message), data.remedy.as_ref()))
+            }
+        } }
+    };
+    markup.into_string()
+}
