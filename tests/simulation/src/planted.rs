@@ -46,10 +46,12 @@ pub enum Planted {
     RecordedCopiesOnly,
     /// A working owner of a replicated volume is removed without a move.
     UncheckedRemoval,
+    /// what-if overlooks the replicas of volumes.
+    WrongPrediction,
 }
 
 impl Planted {
-    pub const ALL: [Planted; 10] = [
+    pub const ALL: [Planted; 11] = [
         Planted::UnsyncedVote,
         Planted::StaleOffer,
         Planted::RunTwice,
@@ -60,6 +62,7 @@ impl Planted {
         Planted::UnpinnedTarget,
         Planted::RecordedCopiesOnly,
         Planted::UncheckedRemoval,
+        Planted::WrongPrediction,
     ];
 
     /// Its name, which is also the name of its patch.
@@ -75,6 +78,7 @@ impl Planted {
             Planted::UnpinnedTarget => "unpinned-target",
             Planted::RecordedCopiesOnly => "recorded-copies-only",
             Planted::UncheckedRemoval => "unchecked-removal",
+            Planted::WrongPrediction => "wrong-prediction",
         }
     }
 
@@ -96,6 +100,7 @@ impl Planted {
             Planted::UnpinnedTarget => &["an operation keeps its input"],
             Planted::RecordedCopiesOnly => &["a complete copy can be used"],
             Planted::UncheckedRemoval => &["no write is lost silently"],
+            Planted::WrongPrediction => &["what-if is right"],
         }
     }
 
@@ -112,13 +117,17 @@ impl Planted {
             Planted::UnpinnedTarget => 61,
             Planted::RecordedCopiesOnly => 31,
             Planted::UncheckedRemoval => 41,
+            Planted::WrongPrediction => 1,
         }
     }
 
     pub fn concerns_volumes(self) -> bool {
         matches!(
             self,
-            Planted::UnpinnedTarget | Planted::RecordedCopiesOnly | Planted::UncheckedRemoval
+            Planted::UnpinnedTarget
+                | Planted::RecordedCopiesOnly
+                | Planted::UncheckedRemoval
+                | Planted::WrongPrediction
         )
     }
 

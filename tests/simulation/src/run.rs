@@ -1,5 +1,7 @@
 //! A single run: injects faults, then heals them and waits for the cluster to converge.
 
+mod node_loss;
+mod reversion;
 mod slow_hardware;
 mod volumes;
 
@@ -38,12 +40,14 @@ enum Scenario {
     LongOutage,
     SlowHardware,
     Volumes,
+    Reversion,
 }
 
 impl Scenario {
     fn of(seed: u64, planted: Option<Planted>) -> Self {
         match (planted, seed % 10) {
             (Some(Planted::LongLease), _) | (None, 9) => Self::LongOutage,
+            (None, 7) if seed % 20 == 7 => Self::Reversion,
             (None, 3 | 8) => Self::SlowHardware,
             (None, 1 | 6) => Self::Volumes,
             (Some(planted), _) if planted.concerns_volumes() => Self::Volumes,
@@ -89,7 +93,7 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
         planted.map_or(seed.is_multiple_of(2), |planted| planted == Planted::DroppedUpdates);
     let scenario = Scenario::of(seed, planted);
     let workload = match scenario {
-        Scenario::Volumes => Workload::Volumes,
+        Scenario::Volumes | Scenario::Reversion => Workload::Volumes,
         _ if has_frameworks => Workload::Frameworks,
         _ => Workload::Apps,
     };
@@ -97,6 +101,9 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
     let mut run = Run { world, invariants: invariants::all(), ticks: 0 };
     run.until(BOOTSTRAP_TIMEOUT, "the cluster forms", World::is_formed)?;
     match (scenario, run.world.storage.clone()) {
+        (Scenario::Reversion, Some(storage)) => {
+            return run.revert_disk(&storage, fork_rng()).map(|()| run.outcome());
+        }
         (_, Some(storage)) => run.operate_volumes(&storage, fork_rng())?,
         (Scenario::SlowHardware, _) => run.slow_down(fork_rng())?,
         _ => {
@@ -105,7 +112,9 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
             run.inject_faults(faults, scenario, duration, planted.is_none().then(fork_rng))?;
         }
     }
-    run.recover()
+    run.recover()?;
+    run.lose_node(seed)?;
+    Ok(run.outcome())
 }
 
 struct Run {
@@ -152,7 +161,7 @@ impl Run {
         Ok(())
     }
 
-    fn recover(mut self) -> Result<Outcome, String> {
+    fn recover(&mut self) -> Result<(), String> {
         self.world.client.changes_apps = false;
         self.world.schedulers.record().is_finishing = true;
         self.world.heal();
@@ -165,7 +174,10 @@ impl Run {
             world.is_formed()
         })?;
         self.converge(healed)?;
-        self.check_invariants(true)?;
+        self.check_invariants(true)
+    }
+
+    fn outcome(&self) -> Outcome {
         let (digest, events) = self.world.net.sum();
         let acknowledged = self.world.client.acknowledged.len();
         let confirmed_apps =
@@ -175,7 +187,7 @@ impl Run {
         let acknowledged = acknowledged + confirmed_apps;
         let volumes =
             self.world.storage.as_ref().map_or((0, 0), |storage| storage.ledger().totals());
-        Ok(Outcome { digest, events, acknowledged, framework_tasks, volumes, took })
+        Outcome { digest, events, acknowledged, framework_tasks, volumes, took }
     }
 
     /// Waits until the cluster has converged and is stable.

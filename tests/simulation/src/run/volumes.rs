@@ -25,11 +25,7 @@ fn millis(rng: &mut StdRng, range: Range<u64>) -> Duration {
 }
 
 impl Run {
-    pub(super) fn operate_volumes(
-        &mut self,
-        storage: &Storage,
-        mut rng: StdRng,
-    ) -> Result<(), String> {
+    pub(super) fn wait_for_replicas(&mut self) -> Result<(), String> {
         self.world.client.is_paused = true;
         let is_ready = |world: &World| {
             world.leader().is_some_and(|leader| {
@@ -44,7 +40,15 @@ impl Run {
                 })
             })
         };
-        self.until(LIVENESS_TIMEOUT, "the volumes are replicated", is_ready)?;
+        self.until(LIVENESS_TIMEOUT, "the volumes are replicated", is_ready)
+    }
+
+    pub(super) fn operate_volumes(
+        &mut self,
+        storage: &Storage,
+        mut rng: StdRng,
+    ) -> Result<(), String> {
+        self.wait_for_replicas()?;
         storage.ledger().is_started = true;
         let pause_ms = NODE_PAUSES_MS[rng.random_range(0..NODE_PAUSES_MS.len())].clone();
         let mut faults =
@@ -75,6 +79,11 @@ impl Run {
             }
             for (_, heal) in heals.extract_if(.., |(at, _)| *at <= now) {
                 self.world.inject(heal);
+            }
+            if storage.ledger().records.values().any(|volume| volume.is_reverted) {
+                return Err(
+                    self.failed("only reverted disks are fenced", "no disk went back in time")
+                );
             }
             self.tick()?;
         }

@@ -104,6 +104,25 @@ impl VolumeDisk {
         let _absent = fs::remove_dir_all(&self.root);
     }
 
+    pub fn save_image(&self) {
+        let mut copy = std::process::Command::new("cp");
+        assert!(
+            copy.arg("-a")
+                .arg(&self.root)
+                .arg(self.root.with_extension("image"))
+                .status()
+                .expect("cp runs")
+                .success()
+        );
+    }
+
+    /// The host must be off.
+    pub fn restore_image(&self) {
+        self.wipe();
+        fs::rename(self.root.with_extension("image"), &self.root).expect("an image was saved");
+        self.reboot();
+    }
+
     /// Damages a block that all snapshots of a volume share.
     pub fn corrupt(&self, id: &VolumeId) {
         let root = self.snapshot_root(id);
