@@ -37,7 +37,7 @@ while sleep 1; do sqlite3 -cmd '.timeout 9000' /data/db 'insert into orders defa
 """
 PROJECT = """
 x-app: &app
-  image: databases
+  image: %(image)s
   init: true
   mem_limit: 32m
   stop_grace_period: 1s
@@ -55,7 +55,7 @@ services:
     command: [/scripts/write-sqlite]
     volumes: ['lite:/data', './scripts:/scripts:ro']
 volumes:
-  pg: {x-bramble: {size: 200M, copies: 2}}
+  pg: {x-bramble: {size: 200M, copies: 2%(more)s}}
   lite: {}
 """
 BOUND_PROJECT = "services: {notes: {image: notes, mem_limit: 16m, volumes: ['./config:/config']}}"
@@ -69,17 +69,48 @@ COUNTS = {
 def run(work: pathlib.Path) -> None:
     lan = Lan(work)
     serve_s3(work)
-    (work / "restic.env").write_text(ENVIRONMENT)
-    (work / "passphrase").write_text("correct horse\n")
-    restic = containers.save(work / "restic.tar", "restic", files={**program("restic"), "bin/wc": "busybox",
-                                                                   "tmp/.keep": b""})
-    access = ("--repository", REPOSITORY, "--env-file", work / "restic.env", "--restic-image", "restic",
-              "--passphrase-file", work / "passphrase")
+    restic, access = prepare_restic(work, "restic")
 
     nodes, client = start_cluster(lan, work, "old", ("n1", "n2"))
     client("load", restic)
-    deploy_databases(work, client)
+    client("load", databases_image(work), seconds=SECONDS_MAX)
+    client("volume", "create", "shop_pg", "--size", "200M", "--copies", "2")
+    deploy_databases(work, client, "databases")
     deploy_on_node(work, nodes[0], client)
+    committed = back_up_on_schedule(client, access)
+    for node in nodes:
+        node.cut_power()
+    for disk in work.glob("*.disk"):
+        disk.unlink()
+    step("a backup ran on its schedule, and then all disks were destroyed")
+
+    (node,), client = start_cluster(lan, work, "new", ("fresh",))
+    # Users get this image from a registry.
+    client("load", restic)
+    client("restore", "--all", *access, "--yes", seconds=SECONDS_MAX)
+    assert client.json("backups")["paused"]
+    check_data(client, node, committed)
+
+    for group in ("shop", "notes"):
+        client("rm", "--group", group, "--wait")
+    cut_power_during_operations(work, node, client)
+    node.cut_power()
+
+
+def prepare_restic(work: pathlib.Path, image: str) -> tuple[pathlib.Path, tuple[object, ...]]:
+    """Returns the archive of restic's image, and the flags for the repository."""
+    (work / "restic.env").write_text(ENVIRONMENT)
+    (work / "passphrase").write_text("correct horse\n")
+    binary = (release.RESULTS / "restic/restic").read_bytes()
+    # It needs the dynamic loader, which `ldd` lists only for other programs.
+    files = {**program("true"), "bin/restic": binary, "bin/wc": "busybox", "tmp/.keep": b""}
+    access = ("--repository", REPOSITORY, "--env-file", work / "restic.env", "--restic-image", image,
+              "--passphrase-file", work / "passphrase")
+    return containers.save(work / "restic.tar", "restic", files=files), access
+
+
+def back_up_on_schedule(client: workload.Client, access: tuple[object, ...]) -> dict[str, int]:
+    """Returns the last row of each database from before the backup."""
     client("backups", "schedule", *access, "--pause", seconds=SECONDS_MAX)
     first = client.json("backups")["lastSuccess"]
     step("the first backup is in S3")
@@ -90,19 +121,10 @@ def run(work: pathlib.Path) -> None:
     status = until("the scheduled backup", lambda: client.json("backups"),
                    lambda seen: seen and (seen["lastSuccess"] != first or seen["lastError"]), SECONDS_MAX)
     assert not status["lastError"], status
-    for node in nodes:
-        node.cut_power()
-    for disk in work.glob("*.disk"):
-        disk.unlink()
-    step("a backup ran on its schedule, and then all disks were destroyed")
+    return committed
 
-    (node,), client = start_cluster(lan, work, "new", ("fresh",))
-    # Users get this image from a registry.
-    client("load", restic)
-    refused = client.attempt("restore", "--all", *access, "--yes", seconds=SECONDS_MAX)
-    assert "bramble settings allow-host-volumes=true" in refused.stderr, refused
-    client("settings", "allow-host-volumes=true")
-    client("restore", "--all", *access, "--yes", seconds=SECONDS_MAX)
+
+def check_data(client: workload.Client, node: Node, committed: dict[str, int]) -> None:
     for name, last in committed.items():
         count = until(f"the rows of {name}", lambda name=name, last=last: client.inside(
             f"shop/{name}", COUNTS[name].format(last)))
@@ -111,16 +133,10 @@ def run(work: pathlib.Path) -> None:
     assert integrity == "ok\n", integrity
     client("exec", "shop/postgres", "--", "pg_amcheck", "--install-missing", "--heapallindexed", "postgres",
            seconds=SECONDS_MAX)
-    assert client.json("backups")["paused"]
-    step("both databases are intact on a fresh node, with every row from before the backup")
+    step("both databases are intact, with every row from before the backup")
     notes = until("the notes", lambda: client.inside("notes/notes", "cat /config/note /declared/note"))
     assert notes == "bound\ndeclared\n" and node.ssh("cat /srv/notes/config/note") == "bound\n", notes
     step("a bound path and an image's VOLUME are restored")
-
-    for group in ("shop", "notes"):
-        client("rm", "--group", group, "--wait")
-    cut_power_during_operations(work, node, client)
-    node.cut_power()
 
 
 def serve_s3(work: pathlib.Path) -> None:
@@ -143,6 +159,10 @@ def start_cluster(lan: Lan, work: pathlib.Path, cluster: str,
         disk = flash(lan, release.bramble_image(), release.artifact("x86.img.xz"), name, "--cluster", cluster,
                      "--keys", work, *(("--role", "agent") if nodes else ()))
         nodes.append(Node(lan, disk, x86(768)).power_on())
+    return nodes, log_in(nodes)
+
+
+def log_in(nodes: list[Node]) -> workload.Client:
     create_first_user(nodes[0])
     fingerprint = until("the CA", lambda: nodes[0].try_ssh("bramble ca --fingerprint").stdout.strip())
     client = workload.Client(release.bramble())
@@ -150,12 +170,16 @@ def start_cluster(lan: Lan, work: pathlib.Path, cluster: str,
            stdin=workload.PASSWORD)
     until("the agents", lambda: client.json("agents") or [],
           lambda agents: sum(agent["connected"] for agent in agents) == len(nodes))
-    step(f"the user has logged in to the {cluster} cluster")
-    return nodes, client
+    step("the user has logged in")
+    return client
 
 
-def deploy_databases(work: pathlib.Path, client: workload.Client) -> None:
-    home = max(pathlib.Path("/usr/lib/postgresql").iterdir())
+def postgres_home() -> pathlib.Path:
+    return max(pathlib.Path("/usr/lib/postgresql").iterdir())
+
+
+def databases_image(work: pathlib.Path) -> pathlib.Path:
+    home = postgres_home()
     files: dict[str, bytes | str] = {"etc/passwd": b"postgres:x:70:70::/tmp:/bin/sh\n", **program("sqlite3")}
     for name in ("postgres", "initdb", "psql", "pg_amcheck"):
         files |= program(str(home / "bin" / name))
@@ -163,11 +187,15 @@ def deploy_databases(work: pathlib.Path, client: workload.Client) -> None:
     shared = pathlib.Path("/usr/share/postgresql", home.name).rglob("*")
     files |= {str(path)[1:]: path.read_bytes() for path in (*modules, *shared)
               if path.is_file() and "/man/" not in str(path)}
-    client("load", containers.save(work / "databases.tar", "databases", files=files), seconds=SECONDS_MAX)
-    client("volume", "create", "shop_pg", "--size", "200M", "--copies", "2")
-    client("run", "--rm", "-m", "32m", "-v", "shop_pg:/data", "databases", "busybox", "chown", "70", "/data")
+    return containers.save(work / "databases.tar", "databases", files=files)
+
+
+def deploy_databases(work: pathlib.Path, client: workload.Client, image: str, replication: str = "") -> None:
+    """The volume shop_pg must exist."""
+    client("run", "--rm", "-m", "32m", "-v", "shop_pg:/data", image, "busybox", "chown", "70", "/data")
     project = write_project(work / "shop", {
-        "compose.yaml": PROJECT % {"bin": home / "bin"}, "scripts/postgres": POSTGRES,
+        "compose.yaml": PROJECT % {"bin": postgres_home() / "bin", "image": image, "more": replication},
+        "scripts/postgres": POSTGRES,
         "scripts/write-postgres": WRITE_POSTGRES, "scripts/write-sqlite": WRITE_SQLITE})
     client("deploy", project, "--wait", "--timeout", "280")
     for name in COUNTS:

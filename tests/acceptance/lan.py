@@ -6,6 +6,7 @@ It has no route to the outside, and none to the subnets of containers.
 import functools
 import http.server
 import json
+import pathlib
 import socket
 import struct
 import subprocess
@@ -90,7 +91,7 @@ class Lan:
 
     def spawn(self, *command):
         with open(self.work / f"{command[0]}.log", "w") as log:
-            subprocess.Popen([str(word) for word in command], stdout=log, stderr=log)
+            return subprocess.Popen([str(word) for word in command], stdout=log, stderr=log)
 
     def port(self):
         self.ports += 1
@@ -106,7 +107,7 @@ class Lan:
                 if self.ntp_enabled:
                     server.sendto(b"\x24\x02" + bytes(14) + now + request[40:48] + now + now, client)
 
-    def start_registry(self, architecture="amd64"):
+    def start_registry(self, architecture="amd64", needs_login=True):
         """Starts Debian's docker-registry with TLS and a login, and pushes IMAGE."""
         key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2"]
         run("openssl", "req", "-x509", *key, "-subj", "/CN=test CA", "-keyout", "ca.key", "-out", self.ca,
@@ -120,14 +121,20 @@ class Lan:
             "version": "0.1", "log": {"level": "info"},
             "storage": {"filesystem": {"rootdirectory": f"{self.work}/registry"}},
             "http": {"addr": f"{SERVERS}:5000", "secret": "test", "tls": tls},
-            "auth": {"htpasswd": {"realm": "test", "path": f"{self.work}/htpasswd"}},
+            "auth": {"htpasswd": {"realm": "test", "path": f"{self.work}/htpasswd"}} if needs_login else None,
         }))
-        self.spawn("docker-registry", "serve", self.work / "registry.json")
+        self.serve_registry()
+        self.push(containers.save(self.work / "web.tar", IMAGE, architecture), IMAGE)
+
+    def serve_registry(self) -> None:
+        self.registry = self.spawn("docker-registry", "serve", self.work / "registry.json")
         login = f"{REGISTRY_USER}:{REGISTRY_PASSWORD}"
         until("the registry", lambda: fetch(f"https://{REGISTRY}/v2/", "--cacert", self.ca, "-u", login))
-        archive = containers.save(self.work / "web.tar", IMAGE, architecture)
+
+    def push(self, archive: pathlib.Path, name: str) -> None:
+        login = f"{REGISTRY_USER}:{REGISTRY_PASSWORD}"
         run("skopeo", "--insecure-policy", "copy", "--dest-tls-verify=false", "--dest-creds", login,
-            f"docker-archive:{archive}", f"docker://{IMAGE}")
+            f"docker-archive:{archive}", f"docker://{name}")
 
     def manifest_requests(self, method):
         """The number of manifest requests with this method that nodes have completed."""

@@ -16,6 +16,7 @@ import hardware
 import image
 import in_docker
 import lab
+import lost_node
 import network
 import package
 import slow
@@ -36,6 +37,7 @@ JOURNEYS = {
     "network": network.run,
     "volumes": volumes.run,
     "backup": backup.run,
+    "lost-node": lost_node.run,
     "package": functools.partial(package.run, docker=False),
     "package-docker": functools.partial(package.run, docker=True),
     "in-docker": in_docker.run,

@@ -17,7 +17,7 @@ PYTHONPATH+=:$PWD/tests/e2e/conformance/page:$results/page
 journey_seconds_max=3600
 journeys=("$@")
 usual=(compose image hardware system browser network volumes backup package package-docker cloud-init
-    in-docker lab slow windows arm arm-hosts)
+    lost-node in-docker lab slow windows arm arm-hosts)
 [[ $# -gt 0 ]] || journeys=("${usual[@]}")
 
 fail() {
@@ -47,10 +47,11 @@ prepare() {
         tests/e2e/conformance/install.sh page "$results"
         ;;
     volumes) cross/prerequisites.sh file-servers ;;
-    backup)
+    backup | lost-node)
         cross/prerequisites.sh test-full
         # Debian 12's rclone has no S3 server.
         tests/e2e/conformance/install.sh rclone "$results"
+        tests/e2e/conformance/install.sh restic "$results"
         ;;
     lab) cross/prerequisites.sh lab ;;
     windows) cross/prerequisites.sh wine ;;

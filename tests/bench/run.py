@@ -3,7 +3,7 @@
 
 usage: run.py BINARY [--quick] [--idle SECONDS] [--generator PATH]
               [--only one|many|gateway|services|jobs|frameworks|scaling|network|volumes|backup|kv|slow|
-                      nomad|docker|docker-compose|coexistence|scale|scale-10000]
+                      node-loss|nomad|docker|docker-compose|coexistence|scale|scale-10000]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
 HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`),
@@ -47,6 +47,7 @@ import gateway  # noqa: E402
 import jobs  # noqa: E402
 import kv  # noqa: E402
 import network  # noqa: E402
+import node_loss  # noqa: E402
 import nomad  # noqa: E402
 import scale  # noqa: E402
 import scaling  # noqa: E402
@@ -67,6 +68,7 @@ parser.add_argument("binary")
 parser.add_argument("--quick", action="store_true")
 parser.add_argument("--only",
                     choices=["one", "many", "gateway", "services", "jobs", "scaling", "network", "volumes",
+                             "node-loss",
                              "backup", "frameworks", "kv", "slow", "nomad", "docker", "docker-compose",
                              "coexistence", "scale", "scale-10000"])
 parser.add_argument("--generator", default="target/release/bramble-load", type=os.path.abspath)
@@ -264,6 +266,7 @@ def benchmarks() -> list[tuple[str, Benchmark]]:
         ("network", functools.partial(network.measure, image=busybox_image)),
         ("volumes", volumes.measure),
         ("backup", backup.measure),
+        ("node-loss", node_loss.measure),
         ("kv", kv.measure),
         ("slow", slow.measure),
         ("nomad", nomad.measure),
