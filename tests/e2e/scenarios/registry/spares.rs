@@ -1,7 +1,6 @@
 //! Failover without the registry.
 
 use super::{push, says, speaker};
-use crate::scenarios::compose_files::{deploy, project};
 use bramble_tests::{Node, Protection, RunningRegistry, e2e, eventually, require_registry};
 
 #[e2e(full, seconds = 40, slots = 2)]
@@ -13,10 +12,9 @@ fn an_app_moves_without_its_registry_which_has_counted_one_pull() {
     let image = registry.image("speaker:latest");
     push(&node, &speaker("one"), &image, &[]);
     node.succeeds(&["node", "drain", "first"]);
-    let file = format!(
-        "services: {{web: {{image: '{image}', init: true, restart: always, network_mode: none}}}}"
-    );
-    deploy(&node, &project(&node, &[("compose.yaml", &file)]), &["--wait"]);
+    // Only one node on a host can use cluster networks, which a Compose project needs.
+    node.succeeds(&["run", "-d", "--name", "web", "--init", "--restart", "always", &image]);
+    says(&node, "web", "one");
     node.succeeds(&["node", "undrain", "first"]);
     eventually("the spare copy", || {
         let app = node.get("/v1/bramble/what-if?node=second")[0]["apps"][0].take();
@@ -27,5 +25,5 @@ fn an_app_moves_without_its_registry_which_has_counted_one_pull() {
     second.kill();
     node.until_connected("second", false);
     node.succeeds(&["node", "rm", "second", "--yes"]);
-    says(&node, "shop/web", "one");
+    says(&node, "web", "one");
 }
