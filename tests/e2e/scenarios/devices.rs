@@ -152,13 +152,14 @@ fn nodes_report_hardware_health() {
             ("block/mmcblk0/device/life_time", "0x09 0x02"),
         ],
     );
-    let agent = eventually("an undervoltage reading", || {
+    // The node can take a sample between two of these writes.
+    let expected =
+        json!({"undervoltage": "now", "throttled": "now", "temperature": 82, "diskWear": 90});
+    eventually(&format!("the readings {expected}"), || {
         let agent = hardware();
-        let reported = agent["attributes"]["undervoltage"] == "yes";
-        (reported && agent["hardware"]["undervoltage"] == "now").then_some(agent)
+        let has_all = expected.as_object()?.iter().all(|(name, it)| agent["hardware"][name] == *it);
+        (has_all && agent["attributes"]["undervoltage"] == "yes").then_some(())
     });
-    let readings = &agent["hardware"];
-    assert_eq!((&readings["throttled"], &readings["diskWear"]), (&json!("now"), &json!(90)));
     assert!(run_ok(&node, &["agents"]).contains("82C"));
     let output = node.bramble(&["doctor"]);
     assert_eq!(output.status.code(), Some(1));
