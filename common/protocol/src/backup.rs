@@ -35,7 +35,7 @@ pub struct BackupContents {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ItemFailure {
-    /// What the backup lacks as a result.
+    /// The items that the backup lacks as a result.
     pub items: Vec<BackupItem>,
     pub message: String,
 }

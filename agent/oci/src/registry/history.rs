@@ -1,4 +1,4 @@
-//! What earlier pulls have fetched and learned, so that a task that restarts does not pay for it again.
+//! Manifests, partial blobs and failures of earlier pulls, so that a restarted task repeats no request.
 
 use super::PullError;
 use crate::digest::Digest;

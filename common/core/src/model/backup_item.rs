@@ -26,7 +26,7 @@ pub struct ItemRecord {
     pub directory: Option<(Time, String)>,
     /// The project that binds the path.
     pub project: Option<GroupId>,
-    /// What root had permitted at and below the path. The successor of a lost node gets the same.
+    /// Root's bind grants at and below the path. The successor of a lost node inherits them.
     pub grants: Vec<PathGrant>,
     /// The name of the lost node that had the data. Earlier backups have a path under that name.
     pub former_node: Option<String>,
