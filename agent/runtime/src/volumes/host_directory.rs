@@ -106,8 +106,7 @@ impl HostPaths<'_> {
     ) -> Result<(), VolumeError> {
         unless_stalled(write_frame(send, &StreamReply::Ready)).await?;
         let result = self.receive(replacement, request, send, receive).await;
-        receive.refuse_rest();
-        finish(send, result.map(|()| None), false).await
+        end_import(result, send, receive).await
     }
 
     /// Restores a path that no task can be using, in one step.
@@ -125,9 +124,8 @@ impl HostPaths<'_> {
             self.receive(&replacement, request, send, receive).await?;
             replacement.activate().await
         };
-        let result = work.await;
-        receive.refuse_rest();
-        finish(send, result.map(|_| None), false).await
+        let result = work.await.map(drop);
+        end_import(result, send, receive).await
     }
 
     async fn receive(
@@ -146,6 +144,15 @@ impl HostPaths<'_> {
         }
         replacement.complete(staging).await
     }
+}
+
+async fn end_import(
+    result: Result<(), VolumeError>,
+    send: &mut impl Outgoing,
+    receive: &mut impl Incoming,
+) -> Result<(), VolumeError> {
+    receive.refuse_rest();
+    finish(send, result.map(|()| None), false).await
 }
 
 fn copy_file(file: &Path, copy: &Path) -> io::Result<()> {
