@@ -108,6 +108,7 @@ impl Admission {
             tracing::error!(%error, "cannot admit node: failed to finalize the bootstrap");
             Refusal::NotNow(error.to_string())
         })?;
+        node.admitted_at = self.store.now();
         let name = node.name.clone();
         let role = match node.role {
             NodeRole::Full => "master,agent",
