@@ -24,7 +24,7 @@ pub enum VolumeError {
     Program { program: &'static str, output: String },
     #[error("the data on this node is from epoch {stored}, but the leader assigned {assigned}")]
     OldEpoch { stored: u64, assigned: u64 },
-    #[error("the data on this node went back in time, and a replica has newer data")]
+    #[error("the owner's data went back in time, and a replica has newer data")]
     Reverted,
     #[error("this node is not the volume's owner")]
     NotOwner,

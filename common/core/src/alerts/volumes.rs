@@ -61,9 +61,9 @@ impl VolumeFacts<'_> {
             alerts.extend(diverged.map(|snapshot| snapshot.id).map(|snapshot| {
                 subject.alert(
                     Kind::VolumeDiverged,
-                    format!("it failed over from {host}. Snapshot {snapshot} has the writes that were not replicated"),
+                    format!("snapshot {snapshot} has the data of its previous owner {host}: writes that were not replicated, or older data if that disk went back in time"),
                     format!(
-                        "export that snapshot or roll back to it if you need them. Then run `bramble volume rm {name} \
+                        "export that snapshot, and roll back to it only if it has what you need. Then run `bramble volume rm {name} \
                          --snapshot {snapshot}`"
                     ),
                 )

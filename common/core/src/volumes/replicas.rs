@@ -3,10 +3,11 @@
 use super::{Observations, fault_of, report_of};
 use crate::command::VolumeChange;
 use crate::model::{
-    AgentId, ReplicaState, State, VolumeFault, VolumeFormat, VolumeId, VolumeRecord, VolumeReports,
-    newest_scheduled,
+    Agent, AgentId, ReplicaState, State, VolumeFault, VolumeFormat, VolumeId, VolumeRecord,
+    VolumeReports, VolumeUser, newest_scheduled,
 };
 use crate::scheduler::{AgentFit, free_resources, storage_conflict};
+use std::collections::BTreeSet;
 
 /// How long a replica may be unreachable before another node takes its place, in milliseconds.
 const REPLACE_AFTER_MS: u64 = 10 * 60_000;
@@ -46,6 +47,9 @@ pub(super) fn state_changes(
             (_, Some(false), _) => Some(ReplicaState::Seeding),
             (_, Some(true), Some(true)) => Some(ReplicaState::InSync),
             (ReplicaState::InSync, _, Some(false)) => Some(ReplicaState::Stale),
+            (ReplicaState::InSync, _, None) if own.is_some_and(|report| report.is_reverted) => {
+                Some(ReplicaState::Stale)
+            }
             _ => continue,
         };
         if next != Some(replica.state) {
@@ -76,13 +80,59 @@ pub(super) fn membership_change(
         let agent_id = new_replica(state, id, volume, seen.reports)?;
         return Some(set(id, volume, agent_id, Some(ReplicaState::Seeding)));
     }
+    let standbys = standbys(state, id, volume);
+    let is_standby = |agent_id: &AgentId| standbys.contains(agent_id);
+    let on_standbys: Vec<_> = usable()
+        .filter(|(agent_id, _)| is_standby(agent_id))
+        .map(|(_, replica)| replica.state)
+        .collect();
+    if on_standbys.is_empty()
+        && !standbys.is_empty()
+        && volume.operation.is_none()
+        && let Some(agent_id) =
+            new_replica(state, id, volume, seen.reports).filter(|it| is_standby(it))
+    {
+        return Some(set(id, volume, agent_id, Some(ReplicaState::Seeding)));
+    }
+    if !on_standbys.is_empty() && !on_standbys.contains(&ReplicaState::InSync) {
+        return None;
+    }
     // A surplus replica is retired only when enough others are in sync.
     let in_sync = usable().filter(|(_, replica)| replica.state == ReplicaState::InSync).count();
     let worst = volume.active_replicas().max_by_key(|(agent_id, replica)| {
-        (is_lost(agent_id), replica.state != ReplicaState::InSync, replica.added)
+        (
+            is_lost(agent_id),
+            replica.state != ReplicaState::InSync,
+            !is_standby(agent_id),
+            replica.added,
+        )
     });
     let (agent_id, _) = worst.filter(|_| active > desired && in_sync >= desired)?;
     Some(set(id, volume, agent_id, Some(ReplicaState::Former)))
+}
+
+/// Returns the nodes to which a volume could fail over automatically if they had a copy. Of the volumes that are
+/// mounted together, each follows those before it, so that they do not chase each other.
+fn standbys<'a>(state: &'a State, id: &VolumeId, volume: &VolumeRecord) -> BTreeSet<&'a AgentId> {
+    if volume.failover_after_ms().is_none() || volume.desired_replicas() == 0 {
+        return BTreeSet::new();
+    }
+    let (group, users) = state.volume_group([id]);
+    let earlier: Vec<_> = group
+        .into_iter()
+        .filter(|other| *other < id)
+        .filter_map(|id| state.volumes.get(id))
+        .collect();
+    let suitable = state.agents.values().filter(|agent| {
+        earlier.iter().all(|other| other.active_replicas().any(|(node, _)| *node == agent.id))
+            && can_run(state, agent, &users)
+    });
+    suitable.map(|agent| &agent.id).collect()
+}
+
+fn can_run(state: &State, agent: &Agent, users: &[VolumeUser<'_>]) -> bool {
+    let mut fit = AgentFit::new(state.placement_attributes(&agent.id), state.roles_of(&agent.id));
+    users.iter().all(|user| fit.first_violation(user.app, &agent.name).is_none())
 }
 
 /// Chooses a node for a new replica. It prefers nodes on which the volume's apps can run, then
@@ -112,10 +162,9 @@ fn new_replica<'a>(
         storage_conflict(agent, true, need_bytes, || free_bytes(&agent.id)).is_none()
     });
     let (group, users) = state.volume_group([id]);
+    let standbys = standbys(state, id, volume);
     let best = candidates.into_iter().max_by_key(|agent| {
-        let mut fit =
-            AgentFit::new(state.placement_attributes(&agent.id), state.roles_of(&agent.id));
-        let suits = users.iter().all(|user| fit.first_violation(user.app, &agent.name).is_none());
+        let suits = (standbys.contains(&agent.id), can_run(state, agent, &users));
         let records = group.iter().filter_map(|id| state.volumes.get(id));
         let copies = records.filter(|volume| volume.replicas.contains_key(&agent.id)).count();
         // A node with snapshots of the volume as a directory cannot hold a copy until they are removed.

@@ -473,3 +473,34 @@ fn a_task_whose_volume_stays_on_a_drained_node_fits_nowhere() {
         bramble_core::scheduler::forecast_pending(&cluster.state, cluster.offers(), &app);
     assert_eq!((forecast.unplaced, forecast.placements), (1, BTreeMap::new()));
 }
+
+#[test]
+fn a_reverted_replica_is_not_promoted_automatically() {
+    let mut cluster = replicated(Some(AFTER_MS));
+    settle(&mut cluster, &[("n2", VolumeReport { is_reverted: true, ..report(None) })], AFTER_MS);
+    assert_eq!(record(&cluster).replica_state(&AgentId::new("n2")), Some(ReplicaState::Stale));
+    assert!(failover(&cluster, 3, AFTER_MS).is_none(), "not by another leader either");
+}
+
+#[test]
+fn a_replica_moves_to_a_node_on_which_the_app_can_run() {
+    let mut cluster = replicated(Some(AFTER_MS));
+    set_reachable(&mut cluster, true);
+    let mut app = (*cluster.stored("/db").app).clone();
+    app.constraints = vec![Constraint {
+        field: "hostname".into(),
+        operator: Operator::Unlike,
+        value: Some("n2".into()),
+    }];
+    cluster.update(app);
+    cluster.finish();
+    let states = |cluster: &TestCluster| {
+        ["n2", "n3"].map(|node| record(cluster).replica_state(&AgentId::new(node)).unwrap())
+    };
+    settle(&mut cluster, &[("n1", report(None)), ("n2", report(None))], 0);
+    assert_eq!(states(&cluster), [ReplicaState::InSync, ReplicaState::Seeding]);
+    let sent = ReplicaReport { in_sync: Some(true), ..<_>::default() };
+    let owner = VolumeReport { replicas: [(AgentId::new("n3"), sent)].into(), ..report(None) };
+    settle(&mut cluster, &[("n1", owner), ("n2", report(None)), ("n3", report(None))], 0);
+    assert_eq!(states(&cluster), [ReplicaState::Former, ReplicaState::InSync]);
+}

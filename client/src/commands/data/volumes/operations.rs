@@ -107,7 +107,7 @@ pub(super) async fn fail_over(
         note!("warning: {previous} may still be writing until it reconnects or is switched off");
     }
     note!(
-        "note: the writes since that copy stay on {previous}, as a diverged snapshot. See `bramble \
+        "note: the data of {previous} stays there, as a diverged snapshot. See `bramble \
          volume snapshots {name}`"
     );
     let volumes = client.call(op::ListVolumes::new().usage(Some(false))).await?.parse()?;

@@ -76,7 +76,8 @@ pub struct VolumeReport {
     /// The last move for which the node has read its whole copy. `fault` has the result.
     #[serde(default)]
     pub verified: Option<u64>,
-    /// Whether a replica has a snapshot of this epoch that the owner does not remember taking.
+    /// Whether a replica has a snapshot of this epoch that the owner does not remember taking. For a replica, the
+    /// leader sets this if the node lacks a snapshot that it reported in an earlier session.
     #[serde(default)]
     pub is_reverted: bool,
     /// Whether the live data has subvolumes, which snapshots leave out.
