@@ -1,14 +1,19 @@
-"""The lost-node journey: the node with all kinds of data is destroyed, and a fresh one replaces it."""
+"""The lost-node journey: the node with all kinds of data is destroyed, and a fresh one replaces it.
+
+A browser then restores one item, and replaces the successor too.
+"""
 
 import pathlib
 
 import backup
 import release
 import workload
+from browser import browser, button, confirm, fill, go, row, submit, usable, watched
 from lan import REGISTRY, Lan
 from nodes import Node, flash, x86
+from playwright.sync_api import Page, expect
+from steps import WAIT_SECONDS_MAX, step, until
 from steps import run as execute
-from steps import step, until
 
 VICTIM, DATABASES, RESTIC = "n3", f"{REGISTRY}/databases:1", f"{REGISTRY}/restic:1"
 
@@ -45,8 +50,48 @@ def run(work: pathlib.Path) -> None:
           lambda agents: sum(agent["connected"] for agent in agents) == len(nodes))
     client("node", "replace", VICTIM, "n4", "--yes", seconds=backup.SECONDS_MAX)
     backup.check_data(client, nodes[2], committed)
+
+    with browser() as chromium:
+        page = watched(chromium.new_context(locale="en-US", ignore_https_errors=True).new_page())
+        page.set_default_timeout(WAIT_SECONDS_MAX * 1000)
+        expect.set_options(timeout=WAIT_SECONDS_MAX * 1000)
+        page.goto(f"https://{nodes[0].address}:8080/")
+        fill(page, {"Username": workload.USER, "Password": workload.PASSWORD})
+        button(page, "Log in").click()
+        try:
+            restore_in_browser(page, client)
+            nodes.pop().cut_power()
+            replace_in_browser(page, nodes[1])
+        finally:
+            page.screenshot(path=work / "browser.png", full_page=True)
+    backup.check_data(client, nodes[1], committed)
     for node in nodes:
         node.cut_power()
+
+
+def restore_in_browser(page: Page, client: workload.Client) -> None:
+    client("exec", "notes/notes", "--", "sh", "-c", "echo mistake > /config/note")
+    go(page, "Settings")
+    button(page, "Show backups").click()
+    restore = button(row(page, "/srv/notes/config"), "Restore…")
+    expect(restore).to_be_visible()
+    usable(page, "the stored backups")
+    restore.click()
+    with page.expect_response(lambda response: response.request.method == "POST") as answer:
+        confirm(page, "The current data is kept")
+    assert answer.value.ok, answer.value.text()
+    until("the restored note", lambda: client.inside("notes/notes", "cat /config/note"),
+          lambda note: note == "bound\n")
+    page.reload()
+    step("a browser has restored the bound path")
+
+
+def replace_in_browser(page: Page, successor: Node) -> None:
+    go(page, "Nodes")
+    button(page, "Replace").click()
+    expect(page.get_by_role("dialog")).to_contain_text("/srv/notes/config")
+    submit(page, {"New node": successor.name}, "Replace")
+    step("a browser has replaced the second lost node")
 
 
 def boot(lan: Lan, name: str) -> Node:

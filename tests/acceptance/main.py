@@ -16,7 +16,6 @@ import hardware
 import image
 import in_docker
 import lab
-import lost_node
 import network
 import package
 import slow
@@ -31,13 +30,13 @@ JOURNEYS = {
     "image": image.run,
     "hardware": hardware.run,
     "system": system.run,
-    # Playwright is installed only for this journey.
+    # Playwright is installed only for these two journeys.
     "browser": lambda work: importlib.import_module("web_ui").run(work),
+    "lost-node": lambda work: importlib.import_module("lost_node").run(work),
     "cloud-init": cloud_init.run,
     "network": network.run,
     "volumes": volumes.run,
     "backup": backup.run,
-    "lost-node": lost_node.run,
     "package": functools.partial(package.run, docker=False),
     "package-docker": functools.partial(package.run, docker=True),
     "in-docker": in_docker.run,

@@ -52,6 +52,7 @@ prepare() {
         # Debian 12's rclone has no S3 server.
         tests/e2e/conformance/install.sh rclone "$results"
         tests/e2e/conformance/install.sh restic "$results"
+        [[ $1 == backup ]] || tests/e2e/conformance/install.sh page "$results"
         ;;
     lab) cross/prerequisites.sh lab ;;
     windows) cross/prerequisites.sh wine ;;
@@ -70,7 +71,7 @@ prepare() {
         ;;
     esac
     case $1 in
-    image | volumes | backup | slow | browser) python3 tests/acceptance/release.py x86 ;;
+    image | volumes | backup | lost-node | slow | browser) python3 tests/acceptance/release.py x86 ;;
     arm) python3 tests/acceptance/release.py pi ;;
     esac
     export PREVIOUS

@@ -159,10 +159,11 @@ def slow_disks(binary: str, root: str, megabytes: int, rows: Rows) -> None:
         back_up(leader, root, f"{card}/directory")
         restore(leader, root, f"{card}/directory")
         schedule(leader, root, f"{card}/repository")
+        bramble(leader, "backup", "verify")
         wait_for_scrubs(lab)
         stopped = int(running_on(leader, "leased") != task)
-        rows.append((f"backups, a restore and scrubs of {megabytes} MB on SD cards: elections, stopped tasks",
-                     f"{slow.term(lab) - term}, {stopped}", "0, 0"))
+        rows.append((f"backups, their verification, a restore and scrubs of {megabytes} MB on SD cards: "
+                     "elections, stopped tasks", f"{slow.term(lab) - term}, {stopped}", "0, 0"))
 
 
 def wait_for_scrubs(lab: Lab) -> None:

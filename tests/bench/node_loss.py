@@ -16,12 +16,41 @@ from lab import Host, Lab
 from volumes import running_on
 
 Rows = list[tuple[str, str, str]]
-NODES, APPS, SAMPLES = 10, 200, 15
+NODES, APPS, SAMPLES, FAILURES = 10, 200, 15, 10
 
 
 def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
     failover(binary, f"{root}/failover", rows, *((20, 1) if quick else (200, 3)))
+    failing_app(binary, f"{root}/failing", rows)
     what_if(binary, f"{root}/what-if", rows)
+
+
+def counted_pulls(log: str) -> int:
+    """Docker Hub counts each GET of a manifest."""
+    return len(re.findall(r'"GET \S+/manifests/', pathlib.Path(log).read_text()))
+
+
+def failing_app(binary: str, root: str, rows: Rows) -> None:
+    with ExitStack() as stack:
+        lab = Lab(binary, root, masters=1, agents=2)
+        stack.callback(lab.close)
+        lab.resources += ["--insecure-registries", slow.REGISTRY]
+        lab.form()
+        master, failed = lab.masters[0], set()
+        slow.large_image(f"{root}/image.tar", 1)
+        log = stack.enter_context(registry(slow.REGISTRY, root, f"{root}/image.tar", "failing:1"))
+        container = {"type": "MESOS", "docker": {"image": f"{slow.REGISTRY}/failing:1"}}
+        master.call("POST", "/v2/apps", {**cluster.APP, "id": "failing", "cmd": "exit 1", "instances": 1,
+                                         "container": container})
+
+        def has_failed_enough() -> bool:
+            if failure := master.call("GET", "/v2/apps/failing")[1]["app"].get("lastTaskFailure"):
+                failed.add(failure["taskId"])
+            return len(failed) >= FAILURES
+
+        lab.wait("the failures", has_failed_enough, 0.2, slow.PATIENCE_S)
+        rows.append((f"counted registry pulls for an app that has failed {FAILURES} times on 3 nodes",
+                     str(counted_pulls(log)), "1"))
 
 
 def failover(binary: str, root: str, rows: Rows, megabytes: int, rounds: int) -> None:
@@ -39,8 +68,8 @@ def failover(binary: str, root: str, rows: Rows, megabytes: int, rounds: int) ->
         container = {"type": "MESOS", "docker": {"image": f"{slow.REGISTRY}/large:1"}}
         with registry(slow.REGISTRY, root, f"{root}/large.tar", "large:1") as log:
             start(lab, {"id": "pulled", "container": container})
-            pulls = re.findall(r'"GET \S+/manifests/', pathlib.Path(log).read_text())
-        rows.append(("counted registry pulls for an app and its spare copy", str(len(pulls)), "1"))
+            pulls = counted_pulls(log)
+        rows.append(("counted registry pulls for an app and its spare copy", str(pulls), "1"))
         rows.append((f"a spare copy of {megabytes} MB on SD cards: elections, stopped tasks",
                      f"{slow.term(lab) - term}, {int(running_on(master, 'leased') != task)}", "0, 0"))
         master.call("DELETE", "/v2/apps/leased?force=true")
