@@ -84,8 +84,10 @@ impl Pull {
             .collect();
         let layers: Result<Vec<Layer>, PullError> =
             futures_util::stream::iter(layers).buffered(CONCURRENT_LAYERS).try_collect().await;
-        if matches!(&layers, Err(PullError::Store(error)) if error.is_out_of_space()) {
-            self.give_up_space(&resolved).await?;
+        if let Err(PullError::Store(error)) = &layers
+            && error.is_out_of_space()
+        {
+            self.give_up_space(&resolved, error.exceeds_budget()).await?;
         }
         let layers = layers?;
         let image = Image {
@@ -146,14 +148,20 @@ impl Pull {
         }
     }
 
-    /// Deletes the downloads of an image that does not fit, and records how much space that leaves.
-    async fn give_up_space(&self, resolved: &Resolved) -> Result<(), PullError> {
+    /// Deletes the downloads of an image that does not fit, and records how much space is not enough.
+    async fn give_up_space(
+        &self,
+        resolved: &Resolved,
+        exceeds_budget: bool,
+    ) -> Result<(), PullError> {
         self.session.idle().await;
         let blobs = resolved.manifest.layers.clone();
         let free_bytes = self.work(move |session| {
             blobs.iter().for_each(|blob| session.store().discard_partial(&blob.digest));
             session.discard();
-            Ok(session.store().budget()?.limit())
+            // Its complete layers are deleted later, which must not count as new space.
+            let insufficient = if exceeds_budget { session.budget().limit() } else { 0 };
+            Ok(session.store().budget()?.limit().max(insufficient))
         });
         let too_large = Some((resolved.digest.clone(), free_bytes.await?));
         self.history.lock().image(&self.name.to_string()).too_large = too_large;

@@ -104,6 +104,14 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// Whether the work needs more than was free when it began, whatever else has been written since.
+    pub(crate) fn exceeds_budget(&self) -> bool {
+        matches!(
+            self,
+            Self::Budget(_) | Self::Unpack { source: super::unpack::UnpackError::Budget(_), .. }
+        )
+    }
+
     pub fn is_out_of_space(&self) -> bool {
         use super::unpack::UnpackError::{Budget, DiskFull};
         matches!(
