@@ -102,8 +102,21 @@ pub(super) async fn fail_over(
         }
     }
     let after = client.send(op::FailOverVolume::new(name), action).await?.parse()?;
-    let previous = &before.host;
-    if after.replicas.iter().any(|replica| replica.host == *previous && !replica.reachable) {
+    // An owner that went back in time can be told to keep the volume.
+    if after.host != before.host {
+        note_remains(client, name, &before.host, &after).await?;
+    }
+    finish(client, global, name, &format!("failed over {name} to {}\n", after.host)).await
+}
+
+/// Describes the data that a failover has left on the previous owner.
+async fn note_remains(
+    client: &Client,
+    name: &str,
+    previous: &str,
+    after: &VolumeView,
+) -> Result<()> {
+    if after.replicas.iter().any(|replica| replica.host == previous && !replica.reachable) {
         note!("warning: {previous} may still be writing until it reconnects or is switched off");
     }
     note!(
@@ -114,16 +127,16 @@ pub(super) async fn fail_over(
     let shares_user =
         |other: &VolumeView| other.users.iter().any(|user| after.users.contains(user));
     for other in
-        volumes.iter().filter(|other| other.named && other.host == *previous && shares_user(other))
+        volumes.iter().filter(|other| other.named && other.host == previous && shares_user(other))
     {
         let other = other.display_name();
         note!(
             "warning: {other} is used by the same apps and has no copy on {}, so they stay pending. \
-             Move it, or discard it with `bramble volume rm --force {other}`",
+             Move it, fail it over, or discard it with `bramble volume rm --force {other}`",
             after.host
         );
     }
-    finish(client, global, name, &format!("failed over {name} to {}\n", after.host)).await
+    Ok(())
 }
 
 pub(super) async fn roll_back(
