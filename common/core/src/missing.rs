@@ -106,7 +106,7 @@ fn reusable_retained(state: &State, app: &App, count: usize) -> Vec<InstanceId> 
     }
     let mut usable = Vec::from_iter(state.retained_where(|_, app_id| *app_id == app.id));
     usable.retain(|(_, data)| {
-        state.fits(&data.reservation, app) && state.is_in_reach(&data.reservation)
+        state.fits(&data.reservation, app) && state.is_worth_reusing(&data.reservation)
     });
     usable.sort_by_key(|(id, data)| (Reverse(data.since), id.clone()));
     usable.into_iter().take(count).map(|(id, _)| id).collect()

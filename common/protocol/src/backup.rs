@@ -43,13 +43,13 @@ pub struct ItemFailure {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetainedItem {
     pub item: DataItem,
-    /// Its name before its node was replaced.
-    pub former: Option<DataItem>,
+    /// Its names before its nodes were replaced.
+    pub former: Vec<DataItem>,
 }
 
 impl RetainedItem {
     pub fn is_saved_as(&self, saved: &BackupItem) -> bool {
-        saved.data_item().is_some_and(|saved| saved == self.item || Some(saved) == self.former)
+        saved.data_item().is_some_and(|saved| saved == self.item || self.former.contains(&saved))
     }
 }
 

@@ -238,7 +238,9 @@ pub(crate) enum ApiError {
          --force`)"
     )]
     ImageInUse { name: String, app: AppId },
-    #[error("{name} has been unreachable for {seconds} s. Try again when it reconnects")]
+    #[error(
+        "{name} has been unreachable for {seconds} s. Try again when it reconnects, or see `bramble node replace --help` if it is lost"
+    )]
     AgentUnreachable { name: String, seconds: u64 },
     #[error(transparent)]
     Stream(#[from] StreamError),

@@ -45,7 +45,9 @@ fn replace(is_removed_first: bool) {
         assert!(prediction.contains(line), "{prediction}");
     }
     assert!(
-        master.fails(&["node", "replace", &old, &master.name, "--yes"]).contains("still responds")
+        master
+            .fails(&["node", "replace", &old, &master.name, "--yes"])
+            .contains("still counts as reachable")
     );
 
     cluster.lab.power_off(1);

@@ -141,6 +141,11 @@ fn unusual_files_return_from_a_directory_into_any_cluster_or_none() {
         text(&saved.join(sh(&saved, "ls | head -1").trim())),
     ]);
     assert_eq!(new.shell("shop/web", "cat /a/hard /b/hard /c/hard"), "one\none\none\n");
+    let prediction = new.succeeds(&["node", "what-if"]);
+    assert!(
+        prediction.contains("has a backup") && !prediction.contains("no known backup"),
+        "{prediction}"
+    );
 }
 
 #[e2e(full, seconds = 120, slots = 2)]

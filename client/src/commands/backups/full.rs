@@ -63,7 +63,7 @@ pub(super) async fn back_up(
     }
     keep.map(|keep| directory::expire((&path, &contents), &cluster, keep, passphrase))
         .transpose()?;
-    let directory = std::path::absolute(parent)?.display().to_string();
+    let directory = Some(std::path::absolute(parent)?.display().to_string());
     let record =
         SavedBackup { id: backup_id(started_at), directory, options: options.clone(), items };
     match client.send(op::RecordBackup::new(), &record).await {

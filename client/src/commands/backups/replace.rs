@@ -89,7 +89,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, mut args: ReplaceArgs) ->
     parts::ask("Replace the node? Writes since these copies are lost.", args.yes)?;
     client.send(op::ReplaceNode::new(&args.old), &request).await?;
     note!(
-        "replaced {}. The join token was rotated; get the new one with `bramble token`",
+        "replaced {}. The join token changes when a node is removed; get it with `bramble token`",
         plan.old
     );
     let restore = async {

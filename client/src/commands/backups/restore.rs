@@ -12,16 +12,16 @@ use crate::commands::terminal::{prompt_line, unless_interrupted};
 use crate::output::{note, print, print_json};
 use crate::table::size;
 use anyhow::{Context, Result, bail, ensure};
-use bramble_core::model::{DataItem, HostDirectory};
+use bramble_core::model::{BackupOptions, DataItem, HostDirectory};
 use bramble_io::backup::{self, Backup};
-use bramble_protocol::backup::{BackupItem, ItemKind};
-use bramble_protocol::native::RestoreView;
+use bramble_protocol::backup::{BackupItem, ItemKind, backup_id};
 use bramble_protocol::native::{DataItemList, DataItemView};
+use bramble_protocol::native::{RestoreView, SavedBackup};
 use bramble_protocol::operations as op;
 use clap::Args;
 use indicatif::ProgressBar;
 use std::io::{IsTerminal, stdin};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 #[derive(Args, Debug)]
@@ -152,6 +152,9 @@ impl Restore<'_> {
                     None => missing.push(copies::lacks(&successor(&plan, &item))),
                 }
             }
+            if plan.paths_wait && !plan.has_apps {
+                self.record(args.path.as_deref(), &pending).await?;
+            }
             copies::restore_all(self.client, &pending, |_| Ok(())).await?;
             anyhow::Ok(missing)
         };
@@ -160,6 +163,29 @@ impl Restore<'_> {
         )?;
         self.report(global, &plan, &missing)?;
         Ok(u8::from(!missing.is_empty()))
+    }
+
+    /// Tells the new cluster which of its items this backup has, in case it loses a node before its own first backup.
+    async fn record(&self, directory: Option<&Path>, copies: &[Copy]) -> Result<()> {
+        let paths = copies.iter().filter_map(|copy| copy.target.item.path());
+        let options =
+            BackupOptions { host_directories: paths.cloned().collect(), ..<_>::default() };
+        let items =
+            copies.iter().filter(|copy| Rc::ptr_eq(&copy.source, &self.source)).map(|copy| {
+                let node =
+                    copy.target.item.path().map_or(&copy.saved.node, |path| &path.node).clone();
+                BackupItem { node, ..copy.saved.clone() }
+            });
+        let directory =
+            directory.map(std::path::absolute).transpose()?.map(|path| path.display().to_string());
+        let id = backup_id(self.source.contents.started_at);
+        self.client
+            .send(
+                op::RecordBackup::new(),
+                &SavedBackup { id, directory, options, items: items.collect() },
+            )
+            .await?;
+        Ok(())
     }
 
     /// Returns the copy of an item of the old cluster. If this backup has failed to save it, an earlier one may have it.

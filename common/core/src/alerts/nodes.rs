@@ -31,8 +31,9 @@ pub(super) fn alerts(state: &State, offers: &[Offer]) -> Vec<Alert> {
                     .iter()
                     .any(|(other_id, other)| other_id != id && other.name == agent.name);
                 let argument = if is_ambiguous { id.as_str() } else { &agent.name };
-                let remedy =
-                    format!("{remedy}; to remove it permanently: bramble node rm {argument}");
+                let remedy = format!(
+                    "{remedy}; if its disk is lost: bramble node replace {argument} NEW; to remove it permanently: bramble node rm {argument}"
+                );
                 alerts.push(node.alert(Kind::NodeUnreachable, "node is unreachable", remedy));
             }
             None => {

@@ -1,6 +1,9 @@
 //! The units of a backup, and what the cluster knows about their copies.
 
-use super::{App, AppId, BackupOptions, GroupId, HostDirectory, State, Time, Volume, VolumeSource};
+use super::{
+    AgentId, App, AppId, BackupOptions, GroupId, HostDirectory, NodeId, State, Time, Volume,
+    VolumeSource,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -28,8 +31,8 @@ pub struct ItemRecord {
     pub project: Option<GroupId>,
     /// Root's bind grants at and below the path. The successor of a lost node inherits them.
     pub grants: Vec<PathGrant>,
-    /// The name of the lost node that had the data. Earlier backups have a path under that name.
-    pub former_node: Option<String>,
+    /// The names of the lost nodes that had the data, latest first. Earlier backups have a path under those names.
+    pub former_nodes: Vec<String>,
     /// No task mounts the path until it is restored. A volume's own record has such a flag.
     pub awaits_restore: bool,
 }
@@ -43,6 +46,16 @@ pub struct PathGrant {
 }
 
 impl ItemRecord {
+    /// Returns the node with which the data was last lost.
+    pub fn former_node(&self) -> Option<&str> {
+        self.former_nodes.first().map(String::as_str)
+    }
+
+    pub fn record_loss(&mut self, node: &str) {
+        self.former_nodes.retain(|earlier| earlier != node);
+        self.former_nodes.insert(0, node.into());
+    }
+
     pub fn saved_at(&self) -> Option<Time> {
         self.scheduled.max(self.directory.as_ref().map(|(at, _)| *at))
     }
@@ -186,11 +199,43 @@ impl State {
         record
     }
 
-    /// Returns the name that an item had before its node was replaced.
-    pub fn former_item(&self, item: &DataItem) -> Option<DataItem> {
-        let node = self.backup_items.get(item)?.former_node.clone()?;
-        Some(DataItem::Path(HostDirectory { node, path: item.path()?.path.clone() }))
-            .filter(|former| former != item)
+    /// Returns the names that a path had before its nodes were replaced, latest first.
+    pub fn former_items(&self, item: &DataItem) -> Vec<DataItem> {
+        let Some((record, current)) = self.backup_items.get(item).zip(item.path()) else {
+            return Vec::new();
+        };
+        let nodes = record.former_nodes.iter().filter(|node| **node != current.node).cloned();
+        nodes
+            .map(|node| DataItem::Path(HostDirectory { node, path: current.path.clone() }))
+            .collect()
+    }
+
+    /// Whether an agent has a path's data. A lost node and its successor can have the same name.
+    pub fn has_path(&self, agent_id: &AgentId, directory: &HostDirectory) -> bool {
+        let namesakes: Vec<_> =
+            self.agents.values().filter(|agent| agent.name == directory.node).collect();
+        let Some(agent) = namesakes.iter().find(|agent| agent.id == *agent_id) else {
+            return false;
+        };
+        let Some(successor) = namesakes.iter().find(|agent| agent.reachable && namesakes.len() > 1)
+        else {
+            return true;
+        };
+        let is_lost = match self.backup_items.get(&DataItem::Path(directory.clone())) {
+            Some(record) => record.awaits_restore,
+            None => {
+                let joined = self
+                    .nodes
+                    .get(&NodeId::new(successor.id.as_str()))
+                    .map(|node| node.admitted_at);
+                let mut versions = self
+                    .apps
+                    .values()
+                    .flat_map(|record| record.versions.iter().chain([&record.app]));
+                versions.any(|app| Some(app.version) < joined && directory.is_mounted_by(app))
+            }
+        };
+        is_lost != agent.reachable
     }
 
     pub fn awaited_paths(&self) -> impl Iterator<Item = &HostDirectory> {

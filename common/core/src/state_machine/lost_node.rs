@@ -14,7 +14,6 @@ use std::sync::Arc;
 pub(super) enum Awaited {
     BackedUp,
     /// The user may have a backup that the cluster does not know.
-    Unknown,
     All,
 }
 
@@ -22,8 +21,7 @@ impl Awaited {
     fn includes(self, state: &State, item: &DataItem) -> bool {
         let record = state.item_record(item);
         let is_known = record.awaits_restore || record.saved_at().is_some();
-        state.supports(level::NODE_LOSS)
-            && (self == Self::All || is_known == (self == Self::BackedUp))
+        state.supports(level::NODE_LOSS) && (self == Self::All || is_known)
     }
 }
 
@@ -31,12 +29,16 @@ impl Awaited {
 pub(super) fn await_paths(state: &mut State, node: &str, awaited: Awaited) {
     for item in state.all_data_items() {
         if item.path().is_some_and(|path| path.node == node) && awaited.includes(state, &item) {
-            let project = state.project_of_item(&item);
-            let record = state.backup_items.entry(item).or_default();
-            (record.awaits_restore, record.project) = (true, project);
-            record.former_node.get_or_insert_with(|| node.into());
+            await_path(state, item, node);
         }
     }
+}
+
+fn await_path(state: &mut State, item: DataItem, node: &str) {
+    let project = state.project_of_item(&item);
+    let record = state.backup_items.entry(item).or_default();
+    (record.awaits_restore, record.project) = (true, project);
+    record.record_loss(node);
 }
 
 /// Marks the volumes of which only an agent has a copy. Call this before [`volume_owners::leave_node`].
@@ -49,12 +51,13 @@ pub(super) fn await_volumes(state: &mut State, agent_id: &AgentId, awaited: Awai
         })
     };
     let saved = state.volumes.iter().filter(|(id, volume)| {
-        let is_used = volume.instance_of.is_none() || volume.retention.is_none();
-        is_lost(id) && is_used && awaited.includes(state, &DataItem::Volume(volume.name.clone()))
+        is_lost(id) && awaited.includes(state, &DataItem::Volume(volume.name.clone()))
     });
     let mut ids: BTreeSet<VolumeId> = saved.map(|(id, _)| id.clone()).collect();
     // An instance keeps either all of its volumes or none.
-    for reservation in state.instances.values().flat_map(|instance| &instance.reservation) {
+    let retained = state.retained_data();
+    let in_use = state.instances.values().flat_map(|instance| &instance.reservation);
+    for reservation in in_use.chain(retained.values().map(|data| &data.reservation)) {
         if reservation.volume_ids().any(|id| ids.contains(id)) {
             ids.extend(reservation.volume_ids().filter(is_lost).cloned());
         }
@@ -65,12 +68,17 @@ pub(super) fn await_volumes(state: &mut State, agent_id: &AgentId, awaited: Awai
         let Some(volume) = state.volumes.get_mut(&id) else { continue };
         volume.awaits_restore = true;
         if volume.instance_of.is_some() {
-            // The ID stays, so only the epoch keeps the old disk from being adopted.
+            let retention = volume.retention.take();
             volume.reset();
+            volume.retention = retention;
+            // The ID stays, so only the epoch keeps the old disk from being adopted.
             volume.epoch += 1;
         }
-        state.backup_items.entry(DataItem::Volume(volume.name.clone())).or_default().former_node =
-            Some(node.clone());
+        state
+            .backup_items
+            .entry(DataItem::Volume(volume.name.clone()))
+            .or_default()
+            .record_loss(&node);
     }
     events
 }
@@ -100,9 +108,12 @@ pub(super) fn replace(
     if old != new {
         await_paths(state, old, Awaited::All);
         rename(state, old, &new);
-    } else if old_id.is_some() {
-        // The others have waited since the new node joined.
-        await_paths(state, old, Awaited::Unknown);
+    } else if let Some(old_id) = old_id {
+        for item in state.all_data_items() {
+            if item.path().is_some_and(|path| state.has_path(old_id, path)) {
+                await_path(state, item, old);
+            }
+        }
     }
     let paths: Vec<_> = state.awaited_paths().filter(|path| path.node == new).cloned().collect();
     for path in paths {
@@ -147,7 +158,7 @@ fn rename(state: &mut State, old: &str, new: &str) {
         let Some(mut record) = state.backup_items.remove(&DataItem::Path(path.clone())) else {
             continue;
         };
-        record.former_node = Some(old.into());
+        record.record_loss(old);
         state.backup_items.insert(DataItem::Path(moved(&path)), record);
     }
     if let Some(settings) = state.settings.nodes.remove(old) {
@@ -161,7 +172,7 @@ fn gather_volumes(state: &mut State, old: &str, (new_id, new): (&AgentId, &str))
         let record = state.backup_items.get(&DataItem::Volume(volume.name.clone()));
         volume.awaits_restore
             && volume.node.is_none()
-            && record.is_some_and(|record| record.former_node.as_deref() == Some(old))
+            && record.is_some_and(|record| record.former_node() == Some(old))
     });
     let lost: Vec<VolumeId> = lost.map(|(id, _)| id.clone()).collect();
     let pinned =
@@ -174,5 +185,22 @@ fn gather_volumes(state: &mut State, old: &str, (new_id, new): (&AgentId, &str))
     for id in needed {
         // Most are there already. For any other, `why` names the move.
         let _ = volume_owners::begin(state, &id, &OperationKind::Move { to: new_id.clone() });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_keeps_its_backups_through_several_replacements() {
+        let on = |node: &str| DataItem::from(format!("{node}:/srv/config"));
+        let mut state = State::default();
+        state.backup_items.entry(on("a")).or_default();
+        for (old, new) in [("a", "b"), ("b", "a"), ("a", "c")] {
+            rename(&mut state, old, new);
+            assert_eq!(state.item_record(&on(new)).former_node(), Some(old));
+        }
+        assert_eq!(state.former_items(&on("c")), [on("a"), on("b")]);
     }
 }

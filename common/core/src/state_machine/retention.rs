@@ -152,7 +152,7 @@ pub(super) fn inherit(state: &mut State, app: &App) {
     if !state.supports(level::RETAINED_DATA) {
         return;
     }
-    let is_usable = |r: &Reservation| state.fits(r, app) && state.is_in_reach(r);
+    let is_usable = |r: &Reservation| state.fits(r, app) && state.is_worth_reusing(r);
     let usable = state.instances_of(&app.id).filter(|i| !i.wiped);
     let usable = usable.filter(|i| i.reservation.as_ref().is_some_and(is_usable));
     for id in usable.map(|instance| instance.id.clone()).collect::<Vec<_>>() {

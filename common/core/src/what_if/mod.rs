@@ -69,6 +69,8 @@ pub enum Risk {
     NeedsRegistry {
         image: String,
     },
+    /// The app moves only if its `fetch` URIs can be downloaded.
+    NeedsDownload,
     /// The app moves, but the files of its host volume do not.
     HostPath {
         path: String,
@@ -179,6 +181,11 @@ impl Judge<'_> {
 
     fn obstacle(&self, app: &App, instance: &Instance) -> Risk {
         let Facts { state, reports, voters, .. } = self.facts;
+        let is_pinned = app.pinned_node() == Some(&state.agent_name(self.lost));
+        // Replicating its volumes would not let it move.
+        if is_pinned && app.bound_paths().next().is_some() {
+            return Risk::Pinned;
+        }
         let volumes = mounted(instance).filter_map(|id| self.after.state.volumes.get_key_value(id));
         let stuck = volumes.filter(|(_, volume)| volume.node.as_ref() == Some(self.lost));
         if let Some((id, record)) = stuck
@@ -193,7 +200,7 @@ impl Judge<'_> {
             }
         }
         match self.after.blockers.get(&app.id) {
-            _ if app.pinned_node() == Some(&state.agent_name(self.lost)) => Risk::Pinned,
+            _ if is_pinned => Risk::Pinned,
             _ if !self.has_quorum => Risk::NoQuorum,
             Some(blockers) => Risk::NoNodeFits(blockers.clone()),
             None if app.unreachable == UnreachableStrategy::Disabled => Risk::NeverReplaced,
@@ -212,7 +219,8 @@ impl Judge<'_> {
             None => app
                 .host_paths()
                 .find(|path| !crate::model::is_time_zone_path(path))
-                .map(|path| Risk::HostPath { path: path.into() }),
+                .map(|path| Risk::HostPath { path: path.into() })
+                .or((!app.fetch.is_empty()).then_some(Risk::NeedsDownload)),
         }
     }
 }
@@ -231,7 +239,7 @@ pub fn data_on(
     let node = state.agent_name(agent_id);
     let copy = |item: DataItem| {
         let replica = match &item {
-            DataItem::Path(directory) => (directory.node == node).then_some(None)?,
+            DataItem::Path(directory) => state.has_path(agent_id, directory).then_some(None)?,
             DataItem::Volume(name) => {
                 let (id, volume) = state
                     .volume_named(name)

@@ -3,7 +3,7 @@
 use crate::backups::cluster;
 use crate::harness::*;
 use bramble_core::backup::{CopyMethod, plan_backup};
-use bramble_core::command::{BackupChange, Command};
+use bramble_core::command::{AppChange, BackupChange, Command};
 use bramble_core::deploy::{Holdings, last_copies, missing_copies};
 use bramble_core::model::*;
 use bramble_core::what_if::{BestCopy, Facts, Loss, Risk, loss_of};
@@ -53,19 +53,24 @@ fn an_app_moves_only_with_a_quorum_and_with_room() {
     assert_eq!((stuck.running, stuck.risk), (0, Some(Risk::NoQuorum)));
 }
 
+/// Records a backup with or without the cluster's only item, and returns that item.
+fn record_backup(cluster: &mut TestCluster, is_saved: bool) -> DataItem {
+    let item = cluster.state.all_data_items().pop_first().expect("the app has a volume");
+    let items = Vec::from_iter(is_saved.then(|| (item.clone(), Vec::new())));
+    cluster.must(Command::ChangeBackups(BackupChange::Saved {
+        started_at: Time(1),
+        directory: None,
+        options: <_>::default(),
+        items,
+    }));
+    item
+}
+
 #[test]
 fn an_instance_waits_for_its_lost_volume_only_if_a_backup_has_it() {
     for is_saved in [false, true] {
         let mut cluster = deployed(&["a", "b", "c"], [resident("/db", 1, 8)]);
-        let (node, item) =
-            (host_of(&cluster, "/db"), cluster.state.all_data_items().pop_first().unwrap());
-        let items = Vec::from_iter(is_saved.then(|| (item.clone(), Vec::new())));
-        cluster.must(Command::ChangeBackups(BackupChange::Saved {
-            started_at: Time(1),
-            directory: None,
-            options: <_>::default(),
-            items,
-        }));
+        let (node, item) = (host_of(&cluster, "/db"), record_backup(&mut cluster, is_saved));
         let predicted = loss(&cluster, &node, &Holdings::default());
         assert_eq!(predicted.data[&item] != BestCopy::None, is_saved);
         assert!(matches!(predicted.apps[&AppId::new("/db")].risk, Some(Risk::SingleCopy { .. })));
@@ -107,4 +112,79 @@ fn an_unused_loaded_image_is_copied_only_when_its_node_leaves() {
     assert_eq!(last[0].candidates, [AgentId::new("b")]);
     cluster.must(Command::Drain { agent_id: holder });
     assert_eq!(missing_copies(&cluster.state, &holdings, false), last);
+}
+
+fn cut_off(cluster: &mut TestCluster, node: &str) {
+    cluster.must(Command::SetReachable { agent_id: AgentId::new(node), reachable: false });
+}
+
+fn replace(cluster: &mut TestCluster, old: &str, new: &str) {
+    let (old_id, new) = (Some(AgentId::new(old)), AgentId::new(new));
+    cluster.must(Command::ChangeBackups(BackupChange::ReplaceNode {
+        old: old.into(),
+        old_id,
+        new,
+    }));
+    cluster.remove_node(old);
+}
+
+#[test]
+fn a_recreated_app_waits_for_the_retained_volume_of_a_lost_node() {
+    for is_replaced_first in [false, true] {
+        let mut cluster = deployed(&["a", "b"], [resident("/db", 1, 8)]);
+        let (old, item) = (host_of(&cluster, "/db"), record_backup(&mut cluster, true));
+        cluster.change(vec![AppChange::Remove(AppId::new("/db"))], false).unwrap();
+        cluster.finish();
+        cut_off(&mut cluster, &old);
+        for replaces in [is_replaced_first, !is_replaced_first] {
+            if replaces {
+                replace(&mut cluster, &old, if old == "a" { "b" } else { "a" });
+            } else {
+                cluster.create(resident("/db", 1, 8));
+            }
+            cluster.settle();
+            assert!(cluster.place().decisions.is_empty());
+        }
+        cluster.must(Command::ChangeBackups(BackupChange::Release(item.clone())));
+        cluster.finish();
+        assert_ne!(host_of(&cluster, "/db"), old);
+        assert_eq!(cluster.state.all_data_items(), [item].into());
+    }
+}
+
+#[test]
+fn the_paths_of_a_successor_with_the_same_name_are_not_lost() {
+    let bind = |cluster: &mut TestCluster, path: &str| {
+        let mut app = resident(&format!("{path}/web"), 0, 8);
+        app.constraints = vec![Constraint {
+            field: "hostname".into(),
+            operator: Operator::Is,
+            value: Some("a".into()),
+        }];
+        app.container.as_mut().unwrap().volumes = vec![Volume::External {
+            container_path: "data".into(),
+            mode: VolumeMode::ReadWrite,
+            name: Some(path.into()),
+            provider: Some(PROVIDER_BIND.into()),
+            options: <_>::default(),
+            size_mib: None,
+            shared: false,
+        }];
+        cluster.create(app);
+        cluster.clock += 1000;
+    };
+    let mut cluster = cluster(&["a", "b"]);
+    bind(&mut cluster, "/old");
+    cut_off(&mut cluster, "a");
+    cluster.must(Command::AdmitNode {
+        node: Node { name: "a".into(), admitted_at: Time(cluster.clock), ..node("new") },
+    });
+    cluster.must(Command::RegisterAgent {
+        agent: Agent { name: "a".into(), ..agent("new", 1000, 1024) },
+    });
+    bind(&mut cluster, "/fresh");
+    let data = loss(&cluster, "new", &Holdings::default()).data;
+    assert_eq!(Vec::from_iter(data.keys().map(DataItem::to_string)), ["a:/fresh"]);
+    replace(&mut cluster, "a", "new");
+    assert_eq!(Vec::from_iter(cluster.state.awaited_paths().map(|host| &host.path)), ["/old"]);
 }

@@ -112,8 +112,8 @@ pub struct DataItemView {
     pub node: Option<String>,
     /// The lost node that had the data.
     pub former_node: Option<String>,
-    /// The name of a path in backups from before its node was replaced.
-    pub former_item: Option<DataItem>,
+    /// The names of a path in backups from before its nodes were replaced, latest first.
+    pub former_items: Vec<DataItem>,
     pub project: Option<String>,
     /// Whether it is the volume of one instance, whose name is that of its app and mount with a random suffix.
     pub anonymous: bool,
@@ -126,7 +126,7 @@ impl DataItemView {
             item,
             node: None,
             former_node: None,
-            former_item: None,
+            former_items: Vec::new(),
             project: None,
             anonymous: false,
             awaits_restore: false,
@@ -160,17 +160,18 @@ impl DataItemList {
                 && self.get(&DataItem::Volume(copy.name.clone())).is_none()
         });
         named(&wanted.item)
-            .or_else(|| named(wanted.former_item.as_ref()?))
+            .or_else(|| wanted.former_items.iter().find_map(named))
             .or_else(|| predecessors.next().filter(|_| predecessors.next().is_none()))
     }
 }
 
-/// The body of `POST /v1/bramble/backups/items`: a backup that a client has written to a directory.
+/// The body of `POST /v1/bramble/backups/items`: a backup that a client has written to a directory, or is restoring.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SavedBackup {
     pub id: String,
-    pub directory: String,
+    /// Absent for the repository.
+    pub directory: Option<String>,
     pub options: BackupOptions,
     pub items: Vec<BackupItem>,
 }

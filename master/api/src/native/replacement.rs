@@ -61,7 +61,7 @@ fn succession(state: &State, lost: &str, successor: Option<&str>) -> Result<Succ
 
 fn still_running(node: &str) -> ApiError {
     ApiError::Volume(format!(
-        "{node} still responds, so its data is newer than any copy. Move it with `bramble node drain {node} \
+        "{node} still counts as reachable, so its data may be newer than any copy. Move it with `bramble node drain {node} \
          --move-volumes`, or switch the node off and wait until it is unreachable"
     ))
 }

@@ -143,7 +143,7 @@ fn describe(
         ),
         Risk::ManualFailover { volume } => (
             format!("volume {volume} waits for `bramble volume failover`"),
-            format!("bramble volume update {volume} --failover auto"),
+            format!("bramble volume update {volume} --failover auto && bramble restart {app}"),
         ),
         Risk::FailoverBlocked { volume, obstacle } => (
             format!("volume {volume} cannot fail over, because {obstacle}"),
@@ -176,6 +176,10 @@ fn describe(
             format!("only if its registry still serves {image}"),
             "wait for its spare copy, which needs the setting spare-images and free disk space"
                 .into(),
+        ),
+        Risk::NeedsDownload => (
+            "only if its fetch URIs can be downloaded".into(),
+            "put those files into its image".into(),
         ),
         Risk::HostPath { path } => (
             format!("without the files in {node}:{path}"),
@@ -210,7 +214,14 @@ pub(super) fn data_view(state: &State, item: DataItem, best: BestCopy, date: Tim
                 directory.as_deref().unwrap_or("the repository"),
                 age(started_at)
             );
-            DataLossView { directory, ..view(CopyKind::Backup, Some(started_at), message, None) }
+            let is_damaged = directory.is_none()
+                && state
+                    .backups
+                    .as_ref()
+                    .is_some_and(|backups| backups.verification.damage.is_some());
+            let remedy = is_damaged
+                .then_some("repair the repository, which is damaged; see `bramble doctor`");
+            DataLossView { directory, ..view(CopyKind::Backup, Some(started_at), message, remedy) }
         }
         BestCopy::BackupOnNode { started_at } => {
             let message =

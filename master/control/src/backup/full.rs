@@ -5,7 +5,7 @@ use super::exec::exec;
 use super::inspect_path;
 use crate::backup::FullBackupError;
 use crate::leader::backup_activity::ActivityGuard;
-use crate::leader::{Directory, DirectorySource, Leader};
+use crate::leader::{Directory, DirectorySource, Leader, LeaderError};
 use crate::streams::AgentStream;
 use bramble_core::backup::{BackupPlan, CopySet, Hook, PauseTarget, PlannedItem};
 use bramble_core::command::{BackupChange, Command};
@@ -223,6 +223,11 @@ impl<D: Destination> FullBackup<'_, D> {
         let Some(target) = set.pause.as_ref().filter(|_| !parts.is_empty()) else {
             return self.save_parts(&parts).await;
         };
+        // A node that has just died is still reachable in the state, and would never confirm the pause.
+        let owner = &parts[0].1.agent_id;
+        if !leader.streams.connected().contains(owner) {
+            return Err(LeaderError::NotConnected { node: leader.agent_name(owner) }.into());
+        }
         let apps = format!("the apps of {}", parts[0].0);
         self.step(format!("preparing to copy {}", parts[0].0)).await?;
         self.destination.prepare(&parts).await?;
@@ -313,7 +318,7 @@ pub(super) fn retained_items(state: &State, options: &BackupOptions) -> Vec<Reta
     state
         .data_items(options)
         .into_iter()
-        .map(|item| RetainedItem { former: state.former_item(&item), item })
+        .map(|item| RetainedItem { former: state.former_items(&item), item })
         .collect()
 }
 

@@ -54,7 +54,7 @@ impl PathRestore {
             return Err(FullBackupError::Rejected(refusal));
         }
         // On the same node, root may have withdrawn a grant since the backup.
-        let is_successor = record.awaits_restore && record.former_node.is_some();
+        let is_successor = record.awaits_restore && record.former_node().is_some();
         let grants = was_bound.then(|| if is_successor { record.grants } else { Vec::new() });
         let mut restore =
             Self { leader: leader.clone(), target, agent_id, grants, must_release: false };

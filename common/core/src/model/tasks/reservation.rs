@@ -149,6 +149,16 @@ impl State {
             || self.is_unplaced(reservation)
     }
 
+    /// Whether a recreated app continues with retained data. It does not start empty while a backup has that data.
+    pub(crate) fn is_worth_reusing(&self, reservation: &Reservation) -> bool {
+        let volumes = reservation.volume_ids().filter_map(|id| self.volumes.get(id));
+        let mut records = volumes
+            .map(|volume| self.item_record(&crate::model::DataItem::Volume(volume.name.clone())));
+        self.is_in_reach(reservation)
+            || (self.supports(crate::level::NODE_LOSS)
+                && records.any(|record| record.saved_at().is_some()))
+    }
+
     /// Whether a reservation has lost its node, and waits for a restore onto another.
     pub(crate) fn is_unplaced(&self, reservation: &Reservation) -> bool {
         let mut volumes = reservation.volume_ids().filter_map(|id| self.volumes.get(id));

@@ -29,8 +29,8 @@ pub(crate) fn data_items(state: &State) -> DataItemList {
         let owner = volume.and_then(|volume| volume.node.as_ref()).map(|id| state.agent_name(id));
         DataItemView {
             node: item.path().map(|path| path.node.clone()).or(owner),
-            former_node: record.former_node,
-            former_item: state.former_item(&item),
+            former_node: record.former_node().map(str::to_string),
+            former_items: state.former_items(&item),
             project: state.project_of_item(&item).map(|group| group.to_string()),
             anonymous: volume.is_some_and(|volume| volume.instance_of.is_some()),
             awaits_restore: record.awaits_restore,
@@ -49,7 +49,7 @@ pub(crate) async fn record_backup(call: &RequestContext, body: Body) -> Result<R
     let SavedBackup { id, directory, options, items } = parse(call, body).await?;
     let started_at = backup_time(&id)
         .ok_or_else(|| invalid("id", "must be the time at which the backup began"))?;
-    record_saved(&leader(call)?, (started_at, Some(directory)), options, &items).await?;
+    record_saved(&leader(call)?, (started_at, directory), options, &items).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 

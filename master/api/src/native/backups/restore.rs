@@ -171,7 +171,7 @@ async fn await_directories(
             let record = ItemRecord {
                 project,
                 grants,
-                former_node: Some(old.node.clone()),
+                former_nodes: vec![old.node.clone()],
                 awaits_restore: true,
                 ..<_>::default()
             };

@@ -119,8 +119,7 @@ pub(super) fn backups(snapshots: &[ResticSnapshot], state: &State) -> Vec<Stored
     let names: Vec<_> = state
         .all_data_items()
         .into_iter()
-        .flat_map(|item| [state.former_item(&item), Some(item)])
-        .flatten()
+        .flat_map(|item| state.former_items(&item).into_iter().chain([item]))
         .collect();
     let known: Vec<_> = names
         .iter()

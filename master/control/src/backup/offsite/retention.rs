@@ -118,7 +118,7 @@ mod tests {
             };
         let items = Vec::from_iter(
             (!is_deleted)
-                .then(|| RetainedItem { item: DataItem::Volume("db".into()), former: None }),
+                .then(|| RetainedItem { item: DataItem::Volume("db".into()), former: Vec::new() }),
         );
         kept(&Vec::from_iter((0..100).map(backup)), &items, keep)
             .iter()
