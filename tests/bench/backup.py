@@ -162,8 +162,8 @@ def slow_disks(binary: str, root: str, megabytes: int, rows: Rows) -> None:
         bramble(leader, "backup", "verify")
         wait_for_scrubs(lab)
         stopped = int(running_on(leader, "leased") != task)
-        rows.append((f"backups, their verification, a restore and scrubs of {megabytes} MB on SD cards: "
-                     "elections, stopped tasks", f"{slow.term(lab) - term}, {stopped}", "0, 0"))
+        work = f"backups, their verification, a restore and scrubs of {megabytes} MB on SD cards"
+        rows.append((f"{work}: elections, stopped tasks", f"{slow.term(lab) - term}, {stopped}", "0, 0"))
 
 
 def wait_for_scrubs(lab: Lab) -> None:
