@@ -159,9 +159,12 @@ impl Pull {
         let free_bytes = self.work(move |session| {
             blobs.iter().for_each(|blob| session.store().discard_partial(&blob.digest));
             session.discard();
-            // Its complete layers are deleted later, which must not count as new space.
-            let insufficient = if exceeds_budget { session.budget().limit() } else { 0 };
-            Ok(session.store().budget()?.limit().max(insufficient))
+            // The free space is only an estimate: it lacks this image's complete layers, and includes
+            // that of any images that were removed during the pull.
+            if exceeds_budget {
+                return Ok(session.budget().limit());
+            }
+            Ok(session.store().budget()?.limit())
         });
         let too_large = Some((resolved.digest.clone(), free_bytes.await?));
         self.history.lock().image(&self.name.to_string()).too_large = too_large;
