@@ -75,7 +75,8 @@ pub(super) async fn find_one(
         paths.extend(saved.iter().filter(has_path));
     }
     ensure!(paths.len() < 2, "several nodes have {text}. Name it as NODE:PATH");
-    let item = paths.pop().cloned().unwrap_or_else(|| text.to_string().into());
+    let item =
+        paths.pop().cloned().unwrap_or_else(|| text.trim_end_matches('/').to_string().into());
     let wanted = list.get(&item).cloned().unwrap_or_else(|| DataItemView::new(item));
     find(backups, list, vec![wanted]).await?.copies.pop().with_context(|| {
         let names: Vec<String> = saved.iter().map(ToString::to_string).collect();

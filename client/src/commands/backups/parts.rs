@@ -68,7 +68,8 @@ pub(super) async fn skip(client: &Client, args: &PartArgs) -> Result<u8> {
     let (single, mut items) = (args.single(client).await?, client.data_items().await?.items);
     let is_named = |item: &DataItem| {
         single.as_ref().is_some_and(|text| {
-            *item == text.clone().into() || item.path().is_some_and(|host| host.path == *text)
+            item.to_string().trim_end_matches('/') == text.trim_end_matches('/')
+                || item.path().is_some_and(|host| host.path == *text)
         })
     };
     items.retain(|view| view.awaits_restore && (args.includes(view) || is_named(&view.item)));

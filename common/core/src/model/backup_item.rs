@@ -64,10 +64,9 @@ impl ItemRecord {
 impl From<String> for DataItem {
     fn from(text: String) -> Self {
         match text.split_once(":/") {
-            Some((node, path)) => Self::Path(HostDirectory {
-                node: node.into(),
-                path: format!("/{}", path.trim_end_matches('/')),
-            }),
+            Some((node, path)) => {
+                Self::Path(HostDirectory { node: node.into(), path: format!("/{path}") })
+            }
             None => Self::Volume(text),
         }
     }

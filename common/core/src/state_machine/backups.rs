@@ -39,11 +39,9 @@ pub(super) fn change(state: &mut State, change: &BackupChange) -> Result<Vec<Eve
             state.backups.as_mut().ok_or(Rejection::NoBackupSchedule)?.verification = result.clone()
         }
         BackupChange::Hold(directory) => {
-            state
-                .backup_items
-                .entry(DataItem::Path(directory.clone()))
-                .or_default()
-                .awaits_restore = true;
+            // A snapshot stores the key as text, which cannot represent a relative path.
+            let item = DataItem::from(DataItem::Path(directory.clone()).to_string());
+            state.backup_items.entry(item).or_default().awaits_restore = true;
             return Ok(instances::decommission(state, &state.instances_mounting(directory)));
         }
         BackupChange::Release(item) => release(state, item),

@@ -193,6 +193,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_trailing_slash_survives_the_text_form_in_snapshots() {
+        let item = DataItem::Path(HostDirectory { node: "a".into(), path: "/srv/".into() });
+        assert_eq!(DataItem::from(item.to_string()), item);
+    }
+
+    #[test]
     fn a_path_keeps_its_backups_through_several_replacements() {
         let on = |node: &str| DataItem::from(format!("{node}:/srv/config"));
         let mut state = State::default();
