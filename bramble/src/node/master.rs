@@ -205,7 +205,7 @@ impl Master {
             administration: administration.clone(),
             callers: callers.clone(),
             incarnation: config.endpoint.incarnation(),
-            decode_errors: <_>::default(),
+            log_limiter: <_>::default(),
         });
         let frameworks = Arc::new(bramble_master::frameworks::Frameworks::default());
         let backups = Arc::new(Backups {

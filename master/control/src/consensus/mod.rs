@@ -305,6 +305,12 @@ impl Consensus {
         }
     }
 
+    /// Sets the log aside if a master that it does not list is ahead of it. That master joined after the disk was copied.
+    pub async fn compare_with_unknown(&self, master: &NodeId) {
+        let Some(guard) = self.voter().map(|voter| voter.reversion.clone()) else { return };
+        let _repeated_for_its_next_link = guard.check_master(master).await;
+    }
+
     /// Handles a request from another master.
     pub async fn handle(&self, request: RaftRequest) -> RaftReply {
         match self.voter() {

@@ -81,7 +81,7 @@ impl ReversionGuard {
         false
     }
 
-    async fn check_master(&self, peer: &NodeId) -> Result<(), PeerError> {
+    pub async fn check_master(&self, peer: &NodeId) -> Result<(), PeerError> {
         let (witness, declined) =
             (Witness::Master(peer.clone()), || PeerError::Declined(peer.clone()));
         let Some((voter, last_index)) = self.pending(&witness).await else { return Ok(()) };

@@ -16,8 +16,10 @@ use bramble_net::{CloseReason, Directory, FrameError, Link, read_frame, write_fr
 use bramble_protocol::codec::CodecError;
 use bramble_protocol::secret::Secret;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
+
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Handles requests on the links from other masters.
 pub struct PeerServer {
@@ -30,8 +32,8 @@ pub struct PeerServer {
     pub callers: Arc<Callers>,
     /// The incarnation number of this process. See [`Callers`].
     pub incarnation: u64,
-    /// Rate-limits the log line about masters whose messages cannot be decoded.
-    pub decode_errors: LogLimiter,
+    /// Rate-limits the log lines about masters that are unknown or whose messages cannot be decoded.
+    pub log_limiter: LogLimiter,
 }
 
 impl PeerServer {
@@ -46,8 +48,7 @@ impl PeerServer {
         // Only the leader's state is current. A cluster that was restored from a backup does not
         // know the masters that joined after the backup.
         if self.consensus.is_leader() && self.role(&peer).is_none() && !self.is_leaving(&peer) {
-            tracing::warn!(node_id = %peer, "rejected a master that is not a member");
-            return CloseReason::reject_unconfirmed(&link.connection);
+            return self.reject_unknown(&link).await;
         }
         loop {
             let accepted = tokio::select! {
@@ -92,10 +93,23 @@ impl PeerServer {
         }
     }
 
+    async fn reject_unknown(&self, link: &Link) {
+        let Some(peer) = &link.peer else { return };
+        if self.log_limiter.should_log(&peer.node_id, Instant::now()) {
+            tracing::warn!(node_id = %peer.node_id, "rejected a master that is not a member");
+        }
+        CloseReason::reject_unconfirmed(&link.connection);
+        if peer.role != NodeRole::Agent {
+            self.directory.record(&peer.node_id, peer.role, link.connection.remote_address());
+            let compared = self.consensus.compare_with_unknown(&peer.node_id);
+            _ = tokio::time::timeout(COMPARISON_TIMEOUT, compared).await;
+        }
+    }
+
     /// Logs a message from a newer version. Ignoring the message is safe; this master only falls
     /// behind.
     fn log_decode_error(&self, peer: &NodeId, error: &CodecError) {
-        if self.decode_errors.should_log(peer, Instant::now()) {
+        if self.log_limiter.should_log(peer, Instant::now()) {
             tracing::error!(
                 master = %peer,
                 error = error as &dyn std::error::Error,
