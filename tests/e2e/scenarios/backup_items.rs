@@ -208,3 +208,30 @@ fn a_pause_ends_at_its_limit_and_the_other_items_are_saved() {
             && frames.contains("copying the volume small")
     );
 }
+
+#[e2e(full, seconds = 80, slots = 2)]
+fn a_copy_that_restic_has_repaired_is_not_restored() {
+    let node = Node::start();
+    let server = ResticServer::start(&node, &node.root().join("server"));
+    create(&node, &volume_app("db", "db", "exec sleep 1000"));
+    node.shell("db", "echo first > data/file && busybox ln data/file data/link");
+    schedule(&node, ResticServer::URL, "--live");
+    let restic = bramble_tests::Client::restic().path("restic");
+    let restic = format!("RESTIC_PASSWORD=thorny {} --no-cache -r .", restic.display());
+    // A tag also gives a snapshot a new ID.
+    sh(
+        &server.directory,
+        &format!(
+            "{restic} tag --add mine --tag bramble-item=/backup/volumes/db && ls data/*/* > ../before"
+        ),
+    );
+    node.shell("db", "head -c 3000000 /dev/urandom > data/file");
+    node.succeeds(&["backup", "run"]);
+    sh(&server.directory, "rm $(ls -S data/*/* | grep -vFf ../before | head -1)");
+    sh(&server.directory, &format!("{restic} repair index && {restic} repair snapshots --forget"));
+
+    let restored = node.bramble(&["restore", "--volume", "db"]);
+    let messages = String::from_utf8_lossy(&restored.stderr);
+    assert!(messages.contains("is partial, and lacks db"), "{messages}");
+    assert_eq!(node.shell("db", "cat data/file"), "first\n");
+}

@@ -46,6 +46,15 @@ pub(super) async fn find(
             source => Rc::new(source?),
         };
         lacking.retain(|target| {
+            if source.contents.missing().any(|item| item.data_item().as_ref() == Some(&target.item))
+                && at == 0
+            {
+                note!(
+                    "warning: the backup of {} is partial, and lacks {}",
+                    source.made_at(),
+                    target.item
+                );
+            }
             let saved = list.copy_of(target, &source.contents.items);
             copies.extend(saved.map(|saved| Copy {
                 target: target.clone(),
@@ -56,6 +65,15 @@ pub(super) async fn find(
         });
     }
     Ok(Found { copies, lacking })
+}
+
+/// Returns the name of a volume that may be given by its ID. A backup has only names, and its volumes may be gone
+/// from the cluster.
+pub(super) async fn volume_name(client: &Client, text: &str) -> Result<String> {
+    match client.call(op::GetVolume::new(text).usage(Some(false))).await {
+        Err(error) if error.status() == Some(http::StatusCode::NOT_FOUND) => Ok(text.into()),
+        response => Ok(response?.parse()?.name.unwrap_or(text.into())),
+    }
 }
 
 /// Finds the copy of an item that the user has named. A path needs its node only if several have it.

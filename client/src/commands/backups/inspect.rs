@@ -65,6 +65,12 @@ impl ChoiceArgs {
     }
 }
 
+/// Only the ID of a volume needs the cluster.
+async fn item_name(client: &Client, text: &str) -> Result<String> {
+    let is_id = text.contains('#') && !text.starts_with('/') && !text.contains(":/");
+    if is_id { copies::volume_name(client, text).await } else { Ok(text.into()) }
+}
+
 /// Writes an item's archive, or as much of it as the reader wants.
 async fn read(
     client: &Client,
@@ -125,7 +131,7 @@ pub(super) async fn files(client: &Client, global: &GlobalArgs, args: &FilesArgs
     ensure!(!global.json || args.item.is_none(), "the files of an item cannot be listed as JSON");
     let (backups, list) = args.choice.open(client).await?;
     if let Some(item) = &args.item {
-        let copy = copies::find_one(&backups, &list, item).await?;
+        let copy = copies::find_one(&backups, &list, &item_name(client, item).await?).await?;
         return run_tar(client, &copy, Command::new("tar").args(["-tvf", "-"])).await.map(|()| 0);
     }
     let source = backups.source(&backups.entries[0]).await?;
@@ -142,7 +148,7 @@ pub(super) async fn extract(client: &Client, args: &ExtractArgs) -> Result<u8> {
         to.display()
     );
     let (backups, list) = args.choice.open(client).await?;
-    let copy = copies::find_one(&backups, &list, &args.item).await?;
+    let copy = copies::find_one(&backups, &list, &item_name(client, &args.item).await?).await?;
     std::fs::create_dir_all(to).with_context(|| format!("failed to create {}", to.display()))?;
     let mut tar = Command::new("tar");
     tar.args(["-xpf", "-", "--numeric-owner", "-C"]).arg(to);

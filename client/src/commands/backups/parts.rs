@@ -8,10 +8,10 @@ use crate::commands::terminal::confirm;
 use crate::output::{escape_line, note, print, print_json};
 use anyhow::{Result, ensure};
 use bramble_core::model::DataItem;
+use bramble_protocol::backup::{BackupItem, ItemKind};
 use bramble_protocol::native::{DataItemList, DataItemView};
 use bramble_protocol::operations as op;
 use clap::Args;
-use http::StatusCode;
 use serde_json::json;
 use std::io::{IsTerminal, stdin};
 
@@ -39,13 +39,10 @@ impl PartArgs {
         [&self.volume, &self.host_path, &self.project, &self.node].into_iter().any(Option::is_some)
     }
 
-    /// Returns the name of a single item. A backup has only names, and its volumes may be gone from the cluster.
+    /// Returns the name of a single item.
     async fn single(&self, client: &Client) -> Result<Option<String>> {
         let Some(text) = &self.volume else { return Ok(self.host_path.clone()) };
-        match client.call(op::GetVolume::new(text).usage(Some(false))).await {
-            Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(Some(text.clone())),
-            response => Ok(response?.parse()?.name.or(Some(text.clone()))),
-        }
+        copies::volume_name(client, text).await.map(Some)
     }
 
     fn is_project(&self, group: Option<&String>) -> bool {
@@ -125,6 +122,9 @@ pub(super) async fn restore(
     let resumes = wanted.iter().any(|view| view.awaits_restore);
     wanted.retain(|view| view.awaits_restore || !resumes);
     let found = copies::find(backups, list, wanted).await?;
+    if let Some(copy) = found.copies.first().filter(|_| !resumes) {
+        note_removed_volumes(&copy.source.contents.items, &found, args);
+    }
     if !resumes && !found.copies.is_empty() {
         for copy in &found.copies {
             note!("{} returns to {}", copy.target.item, copy.source.made_at());
@@ -133,6 +133,18 @@ pub(super) async fn restore(
         ask("Replace this data? The current data is kept.", yes)?;
     }
     execute(client, global, found).await
+}
+
+fn note_removed_volumes(saved: &[BackupItem], found: &Found, args: &PartArgs) {
+    let volumes = saved
+        .iter()
+        .filter(|item| item.kind == ItemKind::Volume && args.is_project(item.project.as_ref()));
+    for item in volumes.filter(|item| found.copies.iter().all(|copy| copy.saved.name != item.name))
+    {
+        note!(
+            "warning: {item} is not restored, because the project no longer has it. Deploy the project again first"
+        );
+    }
 }
 
 pub(super) fn ask(question: &str, yes: bool) -> Result<()> {

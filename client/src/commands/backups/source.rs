@@ -9,8 +9,8 @@ use anyhow::{Context, Result, bail, ensure};
 use bramble_io::SealingKey;
 use bramble_io::backup::{Backup, is_sealed, open};
 use bramble_protocol::backup::{
-    BackupContents, BackupItem, RepositoryRequest, STATE_FILE, StoredBackup, backup_time,
-    restic_host,
+    BackupContents, BackupItem, ItemFailure, RepositoryRequest, STATE_FILE, StoredBackup,
+    backup_time, restic_host,
 };
 use bramble_protocol::native::BackupSchedulePatch;
 use bramble_protocol::operations as op;
@@ -194,10 +194,11 @@ impl<'a> Backups<'a> {
                     path: format!("/{STATE_FILE}"),
                 };
                 let file = self.client.use_repository(&request, &restic).await?.all_data().await?;
-                let (state, contents) = self
+                let (state, mut contents) = self
                     .decrypt(&file)
                     .await
                     .with_context(|| format!("failed to open the backup {}", stored.id))?;
+                follow_listing(&mut contents, stored);
                 Ok((state, Source { contents, restic, files: None }))
             }
         }
@@ -210,11 +211,35 @@ impl<'a> Backups<'a> {
         match entry {
             Entry::Repository(stored) if self.entries.iter().any(is_listed) => {
                 let started_at = backup_time(&stored.id).unwrap_or_default();
-                let contents =
+                let mut contents =
                     BackupContents { started_at, items: stored.items.clone(), ..<_>::default() };
+                add_missing(&mut contents, stored.missing.clone());
                 Ok(Source { contents, restic: self.restic.clone(), files: None })
             }
             _ => Ok(self.with_state(entry).await?.1),
+        }
+    }
+}
+
+fn add_missing(contents: &mut BackupContents, items: Vec<BackupItem>) {
+    if !items.is_empty() {
+        contents.failures.push(ItemFailure { items, message: "not in the repository".into() });
+    }
+}
+
+/// Applies what restic has done since the backup: a copy has other snapshot IDs, and a repair may have cut items.
+fn follow_listing(contents: &mut BackupContents, stored: &StoredBackup) {
+    let is_same = |one: &BackupItem, other: &BackupItem| {
+        one.name == other.name && one.data_item() == other.data_item()
+    };
+    let is_cut =
+        |item: &mut BackupItem| stored.missing.iter().any(|missing| is_same(missing, item));
+    let cut = contents.items.extract_if(.., is_cut).collect();
+    add_missing(contents, cut);
+    for item in &mut contents.items {
+        let listed: Vec<_> = stored.items.iter().filter(|listed| is_same(listed, item)).collect();
+        if let [listed] = listed[..] {
+            item.snapshot.clone_from(&listed.snapshot);
         }
     }
 }

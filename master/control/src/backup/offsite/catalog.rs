@@ -31,6 +31,10 @@ pub(super) struct ResticSnapshot {
     paths: Vec<String>,
     /// From restic 0.17 on.
     summary: Option<Size>,
+    /// The snapshot from which `restic repair`, `rewrite`, `tag` or `copy` has made this one.
+    pub original: Option<String>,
+    #[serde(skip)]
+    pub has_lost_data: bool,
 }
 
 #[derive(Deserialize)]
@@ -42,6 +46,10 @@ impl ResticSnapshot {
     /// Returns the ID of the backup to which the snapshot belongs, unless something else made it.
     pub fn backup(&self) -> Option<&str> {
         self.tags.iter().find_map(|tag| tag.strip_prefix(ID))
+    }
+
+    pub fn saved_bytes(&self) -> Option<u64> {
+        self.summary.as_ref().map(|size| size.total_bytes_processed)
     }
 
     fn values(&self, prefix: &str) -> impl Iterator<Item = String> {
@@ -63,7 +71,7 @@ impl ResticSnapshot {
             is_archive: *path != path_of(&item),
             path: path.clone(),
             snapshot: Some(self.id.clone()),
-            bytes: self.summary.as_ref().map_or(0, |size| size.total_bytes_processed),
+            bytes: self.saved_bytes().unwrap_or(0),
             project: self.values(PROJECT).next(),
             ..item
         })
@@ -137,13 +145,16 @@ pub(super) fn backups(snapshots: &[ResticSnapshot], state: &State) -> Vec<Stored
                 members.iter().find(|snapshot| snapshot.tags.iter().any(|tag| tag == name))
             };
             let state = tagged(COMPLETE).or(tagged(PARTIAL))?;
-            let missing: Vec<String> = state.values(MISSING).collect();
+            let truncated = members.iter().filter(|snapshot| snapshot.has_lost_data);
+            let truncated =
+                truncated.filter_map(|snapshot| snapshot.item(&known)).map(|item| path_of(&item));
+            let missing: Vec<String> = state.values(MISSING).chain(truncated).collect();
             let items = members.iter().filter_map(|snapshot| snapshot.item(&known));
             Some(StoredBackup {
                 id: id?.into(),
                 host: host.clone(),
                 snapshot: state.id.clone(),
-                partial: tagged(COMPLETE).is_none(),
+                partial: tagged(COMPLETE).is_none() || !missing.is_empty(),
                 items: items.filter(|item| !missing.contains(&path_of(item))).collect(),
                 missing: missing.iter().filter_map(|path| item_at(path)).collect(),
             })

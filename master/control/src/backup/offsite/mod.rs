@@ -7,6 +7,7 @@ mod catalog;
 mod destination;
 mod loan;
 mod read;
+mod repairs;
 mod retention;
 mod save;
 mod session;

@@ -2,6 +2,7 @@
 
 use super::catalog::{self, ResticSnapshot};
 use super::loan::Loan;
+use super::repairs;
 use super::session::{Mount, Session};
 use crate::backup::FullBackupError;
 use crate::leader::{Directory, Leader};
@@ -28,10 +29,17 @@ pub(super) async fn snapshots(
     let output = session
         .run(&[&["snapshots", "--json", "--no-lock"], filter].concat(), LIST_TIMEOUT)
         .await?;
-    let parsed: Result<Option<_>, _> = serde_json::from_slice(&output);
-    parsed.map(Option::unwrap_or_default).map_err(|error| {
+    let parsed: Option<Vec<ResticSnapshot>> = serde_json::from_slice(&output).map_err(|error| {
         FullBackupError::Json(error).context("unexpected output of restic snapshots")
-    })
+    })?;
+    let mut all = parsed.unwrap_or_default();
+    let marked =
+        tokio::time::timeout(LIST_TIMEOUT, repairs::mark_truncated(session, &mut all)).await;
+    marked.map_err(|_| FullBackupError::TimedOut {
+        timeout: LIST_TIMEOUT,
+        stderr: <_>::default(),
+    })??;
+    Ok(all)
 }
 
 /// Returns the backups of all clusters, oldest first.
