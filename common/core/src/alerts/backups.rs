@@ -44,10 +44,15 @@ pub(super) fn awaited_paths(state: &State) -> impl Iterator<Item = Alert> {
 }
 
 pub(super) fn restore_remedy(state: &State, item: &DataItem) -> String {
-    if let Some(path) = item.path().filter(|path| state.agent_named(&path.node).is_none()) {
-        return format!("join a node, and run `bramble node replace {} NEW`", path.node);
-    }
-    let (record, flag) = (state.item_record(item), item.flag());
+let (record, flag) = (state.item_record(item), item.flag());
+let is_pinned_to = |node: &&str| {
+let volume = state.volume_named(&item.to_string()).map(|(id, _)| id);
+state.volume_group(volume).1.iter().any(|user| user.app.pinned_node() == Some(node))
+};
+let needed = item.path().map(|path| path.node.as_str()).or(record.former_node().filter(is_pinned_to));
+if let Some(node) = needed.filter(|node| state.agent_named(node).is_none()) {
+return format!("join a node, and run `bramble node replace {node} NEW`");
+}
     let source = match record.directory {
         Some((at, directory)) if Some(at) > record.scheduled => format!(" '{directory}'"),
         None if state.backups.is_none() => " DIRECTORY".into(),
