@@ -206,8 +206,7 @@ impl<'a> Backups<'a> {
 
     /// A repository lists its items without the passphrase, unless the masters have an earlier version.
     pub async fn source(&self, entry: &Entry) -> Result<Source> {
-        let is_listed =
-            |entry: &Entry| matches!(entry, Entry::Repository(stored) if !stored.items.is_empty());
+        let is_listed = |entry: &Entry| matches!(entry, Entry::Repository(stored) if !stored.items.is_empty() || stored.partial);
         match entry {
             Entry::Repository(stored) if self.entries.iter().any(is_listed) => {
                 let started_at = backup_time(&stored.id).unwrap_or_default();
