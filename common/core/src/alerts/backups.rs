@@ -44,15 +44,23 @@ pub(super) fn awaited_paths(state: &State) -> impl Iterator<Item = Alert> {
 }
 
 pub(super) fn restore_remedy(state: &State, item: &DataItem) -> String {
-let (record, flag) = (state.item_record(item), item.flag());
-let is_pinned_to = |node: &&str| {
-let volume = state.volume_named(&item.to_string()).map(|(id, _)| id);
-state.volume_group(volume).1.iter().any(|user| user.app.pinned_node() == Some(node))
-};
-let needed = item.path().map(|path| path.node.as_str()).or(record.former_node().filter(is_pinned_to));
-if let Some(node) = needed.filter(|node| state.agent_named(node).is_none()) {
-return format!("join a node, and run `bramble node replace {node} NEW`");
-}
+    let (record, flag) = (state.item_record(item), item.flag());
+    if record.intact_on.as_ref().is_some_and(|holder| state.is_reachable(holder))
+        && let Some(new) = item.path().and_then(|path| state.agents_awaiting(path).next())
+    {
+        return format!(
+            "two nodes have that name, and the older one has the data. Remove the other with `bramble node rm {new}`"
+        );
+    }
+    let is_pinned_to = |node: &&str| {
+        let volume = state.volume_named(&item.to_string()).map(|(id, _)| id);
+        state.volume_group(volume).1.iter().any(|user| user.app.pinned_node() == Some(node))
+    };
+    let needed =
+        item.path().map(|path| path.node.as_str()).or(record.former_node().filter(is_pinned_to));
+    if let Some(node) = needed.filter(|node| state.agent_named(node).is_none()) {
+        return format!("join a node, and run `bramble node replace {node} NEW`");
+    }
     let source = match record.directory {
         Some((at, directory)) if Some(at) > record.scheduled => format!(" '{directory}'"),
         None if state.backups.is_none() => " DIRECTORY".into(),

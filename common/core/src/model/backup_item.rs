@@ -35,6 +35,9 @@ pub struct ItemRecord {
     pub former_nodes: Vec<String>,
     /// No task mounts the path until it is restored. A volume's own record has such a flag.
     pub awaits_restore: bool,
+    /// The node that still has the path, while only a new node with the same name waits for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub intact_on: Option<AgentId>,
 }
 
 /// Root's permission for a group's apps to mount a path.
@@ -235,6 +238,13 @@ impl State {
             }
         };
         is_lost != agent.reachable
+    }
+
+    /// Returns the agents on which no task may mount a path that waits for a restore.
+    pub fn agents_awaiting(&self, path: &HostDirectory) -> impl Iterator<Item = &AgentId> {
+        let intact_on = self.item_record(&DataItem::Path(path.clone())).intact_on;
+        let named = self.agents.values().filter(|agent| agent.name == path.node);
+        named.map(|agent| &agent.id).filter(move |id| Some(*id) != intact_on.as_ref())
     }
 
     pub fn awaited_paths(&self) -> impl Iterator<Item = &HostDirectory> {

@@ -17,9 +17,10 @@ impl State {
         reservation: Option<&Reservation>,
     ) -> BTreeMap<AgentId, Ineligibility> {
         let awaited =
-            self.awaited_paths().filter(|path| path.is_mounted_by(app)).filter_map(|path| {
+            self.awaited_paths().filter(|path| path.is_mounted_by(app)).flat_map(|path| {
                 let conflict = VolumeConflict::AwaitsRestore(DataItem::Path(path.clone()));
-                Some((self.agent_named(&path.node)?.id.clone(), Ineligibility::Volume(conflict)))
+                self.agents_awaiting(path)
+                    .map(move |id| (id.clone(), Ineligibility::Volume(conflict.clone())))
             });
         let Some(needs) = VolumeNeeds::of(self, app, reservation) else { return awaited.collect() };
         let free = LazyCell::new(|| free_resources(self));

@@ -41,7 +41,8 @@ pub(super) fn change(state: &mut State, change: &BackupChange) -> Result<Vec<Eve
         BackupChange::Hold(directory) => {
             // A snapshot stores the key as text, which cannot represent a relative path.
             let item = DataItem::from(DataItem::Path(directory.clone()).to_string());
-            state.backup_items.entry(item).or_default().awaits_restore = true;
+            let record = state.backup_items.entry(item).or_default();
+            (record.awaits_restore, record.intact_on) = (true, None);
             return Ok(instances::decommission(state, &state.instances_mounting(directory)));
         }
         BackupChange::Release(item) => release(state, item),
@@ -85,7 +86,10 @@ fn record_saved(
 }
 
 fn release(state: &mut State, item: &DataItem) {
-    state.backup_items.entry(item.clone()).and_modify(|record| record.awaits_restore = false);
+    state
+        .backup_items
+        .entry(item.clone())
+        .and_modify(|record| (record.awaits_restore, record.intact_on) = (false, None));
     if let DataItem::Volume(name) = item
         && let Some(id) = state.volume_named(name).map(|(id, _)| id.clone())
     {

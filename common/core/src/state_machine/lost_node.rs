@@ -5,7 +5,7 @@ use crate::backup::repin;
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::level;
-use crate::model::{AgentId, DataItem, HostDirectory, OperationKind, State, VolumeId};
+use crate::model::{Agent, AgentId, DataItem, HostDirectory, OperationKind, State, VolumeId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -34,10 +34,39 @@ pub(super) fn await_paths(state: &mut State, node: &str, awaited: Awaited) {
     }
 }
 
+/// Keeps the apps of a node's paths off a new node with the same name.
+pub(super) fn add_namesake(state: &mut State, new: &Agent) {
+    let others = state.agents.values().filter(|other| other.name == new.name && other.id != new.id);
+    let others: Vec<AgentId> = others.map(|other| other.id.clone()).collect();
+    if others.is_empty() {
+        return;
+    }
+    let before: Vec<HostDirectory> = state.awaited_paths().cloned().collect();
+    await_paths(state, &new.name, Awaited::BackedUp);
+    let [holder] = &others[..] else { return };
+    for (item, record) in &mut state.backup_items {
+        if record.awaits_restore && item.path().is_some_and(|path| !before.contains(path)) {
+            record.intact_on = Some(holder.clone());
+        }
+    }
+}
+
+/// Ends the wait for the paths that only a leaving node lacks.
+pub(super) fn remove_namesake(state: &mut State, leaving: &AgentId) {
+    for path in Vec::from_iter(state.awaited_paths().cloned()) {
+        let is_last = state.agents_awaiting(&path).eq([leaving]);
+        let Some(record) = state.backup_items.get_mut(&DataItem::Path(path)) else { continue };
+        if record.intact_on.take_if(|holder| is_last || holder == leaving).is_some() {
+            record.awaits_restore = !is_last;
+        }
+    }
+}
+
 fn await_path(state: &mut State, item: DataItem, node: &str) {
     let project = state.project_of_item(&item);
     let record = state.backup_items.entry(item).or_default();
     (record.awaits_restore, record.project) = (true, project);
+    record.intact_on = None;
     record.record_loss(node);
 }
 

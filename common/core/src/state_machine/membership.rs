@@ -1,7 +1,7 @@
 //! Cluster membership: bootstrap, nodes, the join token and agents.
 
 use super::compat;
-use super::lost_node::{self, Awaited};
+use super::lost_node;
 use super::{agents, drain, networks, unreachable};
 use crate::command::Rejection;
 use crate::event::Event;
@@ -91,9 +91,7 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
     }
     if previous.is_none() {
         drain::arrive(state, &agent.id);
-        if state.agents.values().any(|other| other.name == agent.name && other.id != agent.id) {
-            lost_node::await_paths(state, &agent.name, Awaited::BackedUp);
-        }
+        lost_node::add_namesake(state, agent);
     }
     if previous.is_some_and(|previous| affects_constraints(&previous, agent)) {
         agents::mark_misplaced(state, &agent.id);

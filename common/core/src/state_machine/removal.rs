@@ -45,6 +45,7 @@ pub(super) fn remove_node(
     if state.agents.values().filter(|agent| agent.name == agent_name).count() == 1 {
         lost_node::await_paths(state, &agent_name, Awaited::BackedUp);
     }
+    lost_node::remove_namesake(state, &agent_id);
     events.extend(lost_node::await_volumes(state, &agent_id, Awaited::BackedUp));
     events.extend(volume_owners::leave_node(state, &agent_id));
     let is_on_node = |i: &&Instance| {

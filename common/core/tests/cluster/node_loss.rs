@@ -152,36 +152,58 @@ fn a_recreated_app_waits_for_the_retained_volume_of_a_lost_node() {
     }
 }
 
-#[test]
-fn the_paths_of_a_successor_with_the_same_name_are_not_lost() {
-    let bind = |cluster: &mut TestCluster, path: &str| {
-        let mut app = resident(&format!("{path}/web"), 0, 8);
-        app.constraints = vec![Constraint {
-            field: "hostname".into(),
-            operator: Operator::Is,
-            value: Some("a".into()),
-        }];
-        app.container.as_mut().unwrap().volumes = vec![Volume::External {
-            container_path: "data".into(),
-            mode: VolumeMode::ReadWrite,
-            name: Some(path.into()),
-            provider: Some(PROVIDER_BIND.into()),
-            options: <_>::default(),
-            size_mib: None,
-            shared: false,
-        }];
-        cluster.create(app);
-        cluster.clock += 1000;
-    };
-    let mut cluster = cluster(&["a", "b"]);
-    bind(&mut cluster, "/old");
-    cut_off(&mut cluster, "a");
+fn bind(cluster: &mut TestCluster, path: &str) {
+    let mut app = resident(&format!("{path}/web"), 0, 8);
+    app.constraints = vec![Constraint {
+        field: "hostname".into(),
+        operator: Operator::Is,
+        value: Some("a".into()),
+    }];
+    app.container.as_mut().expect("the app has a container").volumes = vec![Volume::External {
+        container_path: "data".into(),
+        mode: VolumeMode::ReadWrite,
+        name: Some(path.into()),
+        provider: Some(PROVIDER_BIND.into()),
+        options: <_>::default(),
+        size_mib: None,
+        shared: false,
+    }];
+    cluster.create(app);
+    cluster.clock += 1000;
+}
+
+fn join_namesake(cluster: &mut TestCluster) {
     cluster.must(Command::AdmitNode {
         node: Node { name: "a".into(), admitted_at: Time(cluster.clock), ..node("new") },
     });
     cluster.must(Command::RegisterAgent {
         agent: Agent { name: "a".into(), ..agent("new", 1000, 1024) },
     });
+}
+
+#[test]
+fn a_path_waits_only_on_the_node_that_lacks_it() {
+    for (removed, still_waits) in [("new", false), ("a", true)] {
+        let mut cluster = cluster(&["a", "b"]);
+        bind(&mut cluster, "/old");
+        let item = record_backup(&mut cluster, true);
+        join_namesake(&mut cluster);
+        let app = &cluster.state.apps[&AppId::new("/old/web")].app;
+        assert_eq!(
+            Vec::from_iter(cluster.state.volume_conflicts(app, None).into_keys()),
+            [AgentId::new("new")]
+        );
+        cluster.remove_node(removed);
+        assert_eq!(cluster.state.item_record(&item).awaits_restore, still_waits);
+    }
+}
+
+#[test]
+fn the_paths_of_a_successor_with_the_same_name_are_not_lost() {
+    let mut cluster = cluster(&["a", "b"]);
+    bind(&mut cluster, "/old");
+    cut_off(&mut cluster, "a");
+    join_namesake(&mut cluster);
     bind(&mut cluster, "/fresh");
     let data = loss(&cluster, "new", &Holdings::default()).data;
     assert_eq!(Vec::from_iter(data.keys().map(DataItem::to_string)), ["a:/fresh"]);
