@@ -89,6 +89,12 @@ fn render(why: &Why) -> String {
     }
     lines.extend(why.lost_ports.iter().flat_map(port_conflict_lines));
     lines.extend(why.unreached.iter().cloned());
+    lines.extend(
+        why.waits_for
+            .iter()
+            .filter(|cause| why.alerts.iter().all(|alert| !alert.what.contains(*cause)))
+            .cloned(),
+    );
     lines.extend(forecast_lines(&why.outlook));
     for alert in &why.alerts {
         // The lines above explain the app's own alerts, and repeat problems of tunnels.

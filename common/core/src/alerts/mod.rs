@@ -15,7 +15,7 @@ mod workloads;
 pub use kinds::{AlertKind, AlertScope, WebhookDelay};
 pub use nodes::{host_alert, vitals_alerts};
 pub use volumes::VolumeFacts;
-pub use workloads::degradation;
+pub use workloads::{awaited_data, degradation};
 
 use crate::model::{AgentId, App, AppId, JobName, NodeId, Offer, State, Time};
 use crate::services::has_route_for;

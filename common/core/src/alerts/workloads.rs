@@ -91,7 +91,7 @@ fn app_alert(state: &State, record: &AppRecord, problem: Problem<'_>) -> Alert {
 }
 
 /// Describes a wait that no node could end, such as that for a backup or a restore.
-fn awaited_data(state: &State, record: &AppRecord) -> Option<String> {
+pub fn awaited_data(state: &State, record: &AppRecord) -> Option<String> {
     use crate::model::VolumeConflict::{AwaitsRestore, Busy, Reverted};
     let waiting = state.instances_of(&record.app.id).find(|instance| instance.is_waiting())?;
     state.volume_conflicts(&record.app, waiting.reservation.as_ref()).into_values().find_map(

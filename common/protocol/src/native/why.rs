@@ -87,6 +87,9 @@ pub struct Why {
     /// The most recent autoscaling decision and its reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scaled: Option<String>,
+    /// The backup, restore or other volume operation for which pending instances wait.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waits_for: Option<String>,
     /// Why the autoscaling metric cannot be read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unread_metric: Option<String>,

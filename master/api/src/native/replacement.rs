@@ -10,7 +10,7 @@ use axum::body::Body;
 use bramble_core::command::{BackupChange, Command};
 use bramble_core::model::{Agent, AgentId, DataItem, HostDirectory, State};
 use bramble_core::{level, what_if};
-use bramble_protocol::native::{NodeReplacement, ReplaceRequest};
+use bramble_protocol::native::{DataItemView, NodeReplacement, ReplaceRequest};
 use bramble_protocol::operations as op;
 use http::StatusCode;
 
@@ -46,6 +46,14 @@ fn succession(state: &State, lost: &str, successor: Option<&str>) -> Result<Succ
     let new = new.filter(|new| new.reachable && !state.is_draining(&new.id)).cloned().ok_or_else(|| {
         invalid("node", format!("must name the node that replaces {old}, which must be reachable and not drained"))
     })?;
+    let is_other = |node: &String| ![&old, &new.name].contains(&node);
+    let earlier = awaited_views(state, &old).filter_map(|view| view.node).find(is_other);
+    if let Some(other) = earlier.filter(|_| old_id.is_none()) {
+        return Err(ApiError::Volume(format!(
+            "{other} has already taken the place of {old}. If it is lost too, run `bramble node replace {other} {}`",
+            new.name
+        )));
+    }
     let items = state.all_data_items();
     let lost_paths =
         items.iter().filter_map(DataItem::path).filter(|path| path.node == old && old != new.name);
@@ -67,12 +75,13 @@ fn still_running(node: &str) -> ApiError {
 }
 
 /// Returns the items of a lost node that wait for a restore.
-fn awaited(state: &State, old: &str) -> Vec<DataItem> {
+fn awaited_views(state: &State, old: &str) -> impl Iterator<Item = DataItemView> {
     let items = backups::data_items(state).items.into_iter();
-    items
-        .filter(|view| view.awaits_restore && view.former_node.as_deref() == Some(old))
-        .map(|view| view.item)
-        .collect()
+    items.filter(move |view| view.awaits_restore && view.former_node.as_deref() == Some(old))
+}
+
+fn awaited(state: &State, old: &str) -> Vec<DataItem> {
+    awaited_views(state, old).map(|view| view.item).collect()
 }
 
 pub(crate) async fn replace_node(

@@ -201,11 +201,19 @@ pub(super) fn data_view(state: &State, item: DataItem, best: BestCopy, date: Tim
     };
     match best {
         BestCopy::Replica { agent_id, taken_at } => {
-            let message = format!(
+            let mut message = format!(
                 "has a replica on {}, whose snapshot is {} old",
                 state.agent_name(&agent_id),
                 age(taken_at)
             );
+            if let Some(saved_at) = state.item_record(&item).saved_at().filter(|at| *at > taken_at)
+            {
+                message += &format!(
+                    ". If it has changed since, use its backup, which is {} old: `bramble restore {}`",
+                    age(saved_at),
+                    item.flag()
+                );
+            }
             view(CopyKind::Replica, Some(taken_at), message, None)
         }
         BestCopy::Backup { started_at, directory } => {

@@ -103,6 +103,7 @@ fn explain(
         last_failure: record.last_failure.as_ref().map(|f| f.message.clone()),
         ends: record.exits.iter().map(|exit| task_exit_view(record, exit, now)).collect(),
         avoided: avoided(state, record, now),
+        waits_for: bramble_core::alerts::awaited_data(state, record),
         taken_back: record
             .last_rollback
             .as_ref()

@@ -40,6 +40,9 @@ pub(super) async fn export(client: &Client, name: &str, snapshot: Option<&str>) 
     if snapshot.is_none() && volume.replication.is_none() && volume.state == VolumeState::Used {
         note!("note: {name} is in use, so files that change during the export may be inconsistent");
     }
+    for problem in volume.problems.iter().filter(|_| snapshot.is_none()) {
+        note!("warning: {problem}");
+    }
     let mut archive = client.download(op::ExportVolume::new(name).snapshot(snapshot)).await?;
     let bar = progress_bar(volume.used_bytes.filter(|_| snapshot.is_none()));
     while let Some(frame) = archive.frame().await {

@@ -135,12 +135,18 @@ impl NodeVolumes {
                 );
             }
         }
+        let agents = client.call(op::ListAgents::new()).await?.parse()?;
+        let by_id = agents
+            .iter()
+            .find(|agent| agent.id.starts_with(node))
+            .filter(|_| agents.iter().all(|agent| agent.name != node));
+        let name = by_id.map_or(node, |agent| &agent.name);
         for view in client
             .data_items()
             .await?
             .items
             .iter()
-            .filter(|view| view.item.path().is_some_and(|host| host.node == node))
+            .filter(|view| view.item.path().is_some_and(|host| host.node == name))
         {
             note!(
                 "the path {} leaves with the node. `bramble node replace` restores it on another",
