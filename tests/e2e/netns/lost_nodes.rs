@@ -5,7 +5,7 @@ use crate::scenarios::compose_files::project;
 use crate::scenarios::full_backup::text;
 use crate::scenarios::local_paths::compose;
 use crate::scenarios::volumes::sh;
-use bramble_tests::{BusyboxImage, e2e, eventually, require_btrfs, succeed, volume_app};
+use bramble_tests::{BusyboxImage, Node, e2e, eventually, require_btrfs, succeed, volume_app};
 use nix::sys::signal::Signal;
 
 const PROJECT: &str = "
@@ -34,7 +34,11 @@ fn replace(is_removed_first: bool) {
     let backup =
         ["backup", "create", "--all", text(&saved), "--unencrypted", "--pause", "--keep", "1"];
     master.succeeds(&backup);
-    write_and_replicate(&cluster, ("shop/web", "shop_copied"), "echo later | tee /b/file /d/file");
+    write_and_replicate(
+        cluster.lab.node(0),
+        ("shop/web", "shop_copied"),
+        "echo later | tee /b/file /d/file",
+    );
     let prediction = master.succeeds(&["node", "what-if", &old]);
     for line in [
         "the quorum holds",
@@ -62,7 +66,11 @@ fn replace(is_removed_first: bool) {
     assert!(master.fails(&backup).contains("it is partial"));
     if is_removed_first {
         master.succeeds(&["node", "rm", &old, "--yes"]);
-        master.doctor_reports("waits for its data from a backup");
+        let report = master.doctor_reports("waits for its data from a backup");
+        assert!(
+            !report.contains("restore --volume"),
+            "its app is pinned to the removed node: {report}"
+        );
     }
     assert!(
         master.fails(&["node", "replace", &old, &new]).contains("shop_plain returns to its backup")
@@ -76,8 +84,7 @@ fn replace(is_removed_first: bool) {
     master.succeeds(&backup);
 }
 
-fn write_and_replicate(cluster: &Cluster, (app, volume): (&str, &str), script: &str) {
-    let node = cluster.lab.node(0);
+fn write_and_replicate(node: &Node, (app, volume): (&str, &str), script: &str) {
     node.shell(app, script);
     let written = node.succeeds(&["volume", "snapshot", volume]);
     let sequence = |id: &str| id.trim().split_once('.').unwrap().1.parse::<u64>().unwrap();
@@ -102,6 +109,30 @@ fn a_node_that_was_removed_can_still_be_replaced() {
     replace(true);
 }
 
+#[e2e(seconds = 30, slots = 2)]
+fn a_replica_catches_up_with_each_backup() {
+    require_btrfs();
+    let cluster = Cluster::form(1, 1);
+    let node = cluster.lab.node(0);
+    node.succeeds(&["volume", "create", "db", "--size=16M", "--copies=2", "--interval=1h"]);
+    cluster.write(&[0], "POST", "/v2/apps", &volume_app("db", "db", "exec sleep 1000").to_string());
+    node.replicated("db");
+    node.shell("db", "echo saved > data/file");
+    node.succeeds(&[
+        "backup",
+        "create",
+        "--all",
+        text(&node.root().join("saved")),
+        "--unencrypted",
+    ]);
+    eventually("the write on the replica", || {
+        let snapshot = node.volume("db")["replicas"][0]["snapshot"].take();
+        let archive =
+            node.bramble(&["volume", "export", "db", "--snapshot", snapshot.as_str()?]).stdout;
+        String::from_utf8_lossy(&archive).contains("saved\n").then_some(())
+    });
+}
+
 /// Runs a script while a host is off. `$1` is its data directory.
 fn while_off(cluster: &mut Cluster, host: usize, script: &str) {
     cluster.lab.power_off(host);
@@ -113,10 +144,9 @@ fn while_off(cluster: &mut Cluster, host: usize, script: &str) {
 const SAVE_DISK: &str = "cp -a $1 card";
 const REVERT_DISK: &str = "rm -r $1/* && cp -a card/. $1";
 
-#[e2e(seconds = 50, slots = 2)]
-fn an_owner_that_went_back_in_time_keeps_the_newer_replica() {
+/// Saves the disk of host 1 while its volume has "old", and then replicates "new".
+fn outdate_saved_owner(mut cluster: Cluster) -> Cluster {
     require_btrfs();
-    let mut cluster = Cluster::form(1, 1);
     let (node, owner) = (cluster.lab.node(0), cluster.lab.node(1).name.clone());
     node.succeeds(&[
         "volume",
@@ -132,19 +162,116 @@ fn an_owner_that_went_back_in_time_keeps_the_newer_replica() {
         &owner,
     ]);
     cluster.write(&[0], "POST", "/v2/apps", &volume_app("db", "db", "exec sleep 1000").to_string());
-    write_and_replicate(&cluster, ("db", "db"), "echo old > data/file");
+    write_and_replicate(cluster.lab.node(0), ("db", "db"), "echo old > data/file");
     while_off(&mut cluster, 1, SAVE_DISK);
     eventually("the task", || {
         cluster.lab.node(0).bramble(&["exec", "db", "true"]).status.success().then_some(())
     });
-    write_and_replicate(&cluster, ("db", "db"), "echo new > data/file");
+    write_and_replicate(cluster.lab.node(0), ("db", "db"), "echo new > data/file");
+    cluster
+}
+
+#[e2e(seconds = 50, slots = 2)]
+fn an_owner_that_went_back_in_time_keeps_the_newer_replica() {
+    let mut cluster = outdate_saved_owner(Cluster::form(1, 1));
     while_off(&mut cluster, 1, REVERT_DISK);
     let node = cluster.lab.node(0);
-    node.doctor_reports("bramble volume failover db`. To discard");
+    node.doctor_reports("bramble volume failover db`. To use");
     assert!(node.tasks("db").is_empty());
     node.succeeds(&["volume", "failover", "db"]);
     assert_eq!(node.shell("db", "cat data/file"), "new\n");
     node.replicated("db");
+}
+
+/// Reverts the owner while its replica is off, and runs `change` before the replica returns.
+fn revert_unnoticed(change: impl FnOnce(&Node)) -> Cluster {
+    let cluster = Cluster::form(1, 2);
+    let master = cluster.lab.node(0).name.clone();
+    cluster.lab.node(0).succeeds(&["node", "drain", &master]);
+    let mut cluster = outdate_saved_owner(cluster);
+    cluster.lab.node(0).succeeds(&["node", "undrain", &master]);
+    cluster.lab.power_off(2);
+    cluster.lab.node(0).until_connected(&cluster.lab.node(2).name, false);
+    while_off(&mut cluster, 1, REVERT_DISK);
+    let node = cluster.lab.node(0);
+    eventually("the task", || node.bramble(&["exec", "db", "true"]).status.success().then_some(()));
+    change(node);
+    cluster.lab.power_on(2);
+    cluster
+}
+
+fn check_newer_data_is_kept(cluster: &Cluster) {
+    let node = cluster.lab.node(0);
+    node.doctor_reports("has writes that the volume lost");
+    let archive = node.bramble(&["volume", "export", "db", "--snapshot", "1.0"]).stdout;
+    std::fs::write(node.root().join("kept.tar"), archive).unwrap();
+    assert_eq!(sh(node.root(), "tar -xOf kept.tar ./file"), "new\n");
+}
+
+#[e2e(full, seconds = 70, slots = 3)]
+fn a_move_of_reverted_data_keeps_the_newer_replica() {
+    check_newer_data_is_kept(&revert_unnoticed(|node| {
+        drop(node.succeeds(&["volume", "move", "db", &node.name]))
+    }));
+}
+
+#[e2e(full, seconds = 70, slots = 3)]
+fn a_retired_replica_keeps_the_data_that_its_reverted_owner_lacks() {
+    check_newer_data_is_kept(&revert_unnoticed(|node| {
+        drop(node.succeeds(&["volume", "update", "db", "--copies", "1"]))
+    }));
+}
+
+#[e2e(full, seconds = 70, slots = 3)]
+fn a_failover_skips_the_copies_of_reverted_data() {
+    let cluster = revert_unnoticed(|node| {
+        node.succeeds(&["volume", "update", "db", "--copies", "3"]);
+        // The new copy gets higher snapshot IDs than the absent one.
+        (0..4).for_each(|_| write_and_replicate(node, ("db", "db"), "echo other > data/file"));
+    });
+    let node = cluster.lab.node(0);
+    node.doctor_reports("went back in time");
+    node.succeeds(&["volume", "failover", "db"]);
+    assert_eq!(node.shell("db", "cat data/file"), "new\n");
+}
+
+#[e2e(seconds = 30, slots = 2)]
+fn a_volume_that_is_newer_than_the_flashed_image_is_restored() {
+    let mut cluster = Cluster::form(1, 1);
+    while_off(&mut cluster, 1, SAVE_DISK);
+    let (node, owner) = (cluster.lab.node(0), cluster.lab.node(1).name.clone());
+    let saved = node.root().join("saved");
+    node.until_connected(&owner, true);
+    node.succeeds(&["volume", "create", "db", "--node", &owner]);
+    cluster.write(&[0], "POST", "/v2/apps", &volume_app("db", "db", "exec sleep 1000").to_string());
+    eventually("the task", || node.bramble(&["exec", "db", "true"]).status.success().then_some(()));
+    node.shell("db", "echo saved > data/file");
+    node.succeeds(&["backup", "create", "--all", text(&saved), "--unencrypted", "--live"]);
+    while_off(&mut cluster, 1, REVERT_DISK);
+
+    let node = cluster.lab.node(0);
+    node.doctor_reports("bramble restore --volume");
+    node.succeeds(&["restore", "--node", &owner, text(&saved), "--yes"]);
+    assert_eq!(node.shell("db", "cat data/file"), "saved\n");
+}
+
+#[e2e(full, seconds = 50, slots = 3)]
+fn a_master_that_has_forgotten_the_others_rejoins_them() {
+    let mut cluster = Cluster::of(hosts(3, 0), 3);
+    cluster.lab.start([0]);
+    cluster.token();
+    while_off(&mut cluster, 0, SAVE_DISK);
+    let token = cluster.token();
+    for host in [1, 2] {
+        cluster.lab.node_mut(host).spawn_with(&["--token", &token]);
+    }
+    cluster.wait_healthy();
+    cluster.write(&[0], "POST", "/v2/apps", &sleep_app("june", "8103", 0));
+    while_off(&mut cluster, 0, REVERT_DISK);
+    eventually("the exit of the master", || (!cluster.lab.node_mut(0).is_up()).then_some(()));
+    cluster.lab.start([0]);
+    cluster.wait_healthy();
+    cluster.wait_for("the newer state", || cluster.try_get(0, "/v2/apps/june"));
 }
 
 /// Returns once the only voter has found that its log lacks the app that runs on the other node.

@@ -56,12 +56,13 @@ pub(super) async fn serve(volume: &Volume, assignment: &VolumeAssignment, primar
                 *known = ReplicaReport {
                     added: Some(*added),
                     sent_bytes: known.sent_bytes,
+                    uncompared: super::reversion::uncompared(volume, assignment.epoch, id),
                     ..<_>::default()
                 };
             }
         }
     });
-    let (rounds, early, prepared) = (watch::Sender::new(None), Notify::new(), Notify::new());
+    let (rounds, prepared) = (watch::Sender::new(None), Notify::new());
     let operation = async {
         let Some(operation) = &primary.operation else { return };
         if let Err(error) = Box::pin(operate(volume, assignment, operation)).await {
@@ -96,8 +97,8 @@ pub(super) async fn serve(volume: &Volume, assignment: &VolumeAssignment, primar
             )
         });
         tokio::join!(
-            take_snapshots(volume, assignment.epoch, primary, interval, &rounds, &early),
-            watch_space(volume, &early),
+            take_snapshots(volume, assignment.epoch, primary, interval, &rounds),
+            watch_space(volume),
             join_all(followers),
         );
     };
@@ -120,7 +121,6 @@ async fn take_snapshots(
     primary: &Primary,
     interval: Duration,
     rounds: &watch::Sender<Round>,
-    early: &Notify,
 ) {
     let settings = Primary { operation: None, ..primary.clone() };
     let mut resumed =
@@ -142,13 +142,13 @@ async fn take_snapshots(
         }
         tokio::select! {
             () = sleep_until(started + interval) => {}
-            () = early.notified() => sleep_until(started + EARLY_ROUND_PAUSE.min(interval)).await,
+            () = volume.early_round.notified() => sleep_until(started + EARLY_ROUND_PAUSE.min(interval)).await,
         }
     }
 }
 
 /// Deletes snapshots before the tasks run out of space. It writes nothing while there is enough.
-async fn watch_space(volume: &Volume, early: &Notify) {
+async fn watch_space(volume: &Volume) {
     let store = &volume.store;
     let (mut previous_bytes, mut next_extension) = (u64::MAX, Instant::now());
     loop {
@@ -176,7 +176,7 @@ async fn watch_space(volume: &Volume, early: &Notify) {
                     volume.delete_unless_input(snapshot).await?;
                 }
             } else if space.free_percent() < EARLY_ROUND_FREE_PERCENT && is_shrinking {
-                early.notify_one();
+                volume.early_round.notify_one();
             }
             Ok::<_, VolumeError>((space.free_percent(), store.check_snapshots_complete()))
         };

@@ -157,6 +157,8 @@ async fn current_data(
     }
     let path = temporary.insert(store.temporary_path());
     store.disk.snapshot(&store.live(), path).await?;
+    // A failover must not return to a time before the last backup.
+    volume.early_round.notify_one();
     Ok(path.clone())
 }
 

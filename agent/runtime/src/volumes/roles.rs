@@ -160,6 +160,9 @@ async fn apply(volume: &Volume, assignment: &VolumeAssignment) -> Result<(), Vol
     if !is_same_role {
         store.delete_incomplete().await?;
     }
+    if let Some(remembered) = assignment.uncompared {
+        reversion::keep_forgotten(volume, remembered).await?;
+    }
     match &assignment.role {
         VolumeRole::Primary(primary) => promote(volume, assignment, primary).await,
         VolumeRole::Replica { .. } => {
@@ -241,6 +244,9 @@ async fn promote(
 ) -> Result<(), VolumeError> {
     let store = &volume.store;
     if !store.live().exists() && !store.next().exists() {
+        if primary.replaces_missing {
+            volume.node.layout.unmark(&volume.id);
+        }
         let newest = newest_copy(&store.snapshots()).map(|newest| store.path_of(&newest));
         if let Some(newest) = newest.as_ref().filter(|_| store.is_btrfs()) {
             store.disk.writable_snapshot(newest, &store.next()).await?;

@@ -42,6 +42,8 @@ pub(super) struct Volume {
     pub has_recorded_start: AtomicBool,
     /// Makes the worker apply the role again.
     pub reapply: Notify,
+    /// Makes the owner start a replication round before its interval has passed.
+    pub early_round: Notify,
     pub last_round: Mutex<Option<LastRound>>,
     /// When each replica last had the live data, by epoch and [`Primary::replicas`] entry. This outlasts
     /// a change of the assignment, which must not postpone the moment at which a replica is stale.
@@ -94,6 +96,7 @@ impl Volume {
             failed_mounts: AtomicU32::default(),
             has_recorded_start: AtomicBool::default(),
             reapply: Notify::new(),
+            early_round: Notify::new(),
             last_round: Mutex::default(),
             current_at: Mutex::default(),
             pins: Mutex::default(),

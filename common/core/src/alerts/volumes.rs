@@ -2,8 +2,8 @@
 
 use super::{Alert, AlertKind as Kind, AlertSubject, degradation};
 use crate::model::{
-    AgentId, ReplicaState, SnapshotKind, State, Time, VolumeFault, VolumeId, VolumeRecord,
-    VolumeReports,
+    AgentId, ReplicaState, SnapshotId, SnapshotKind, State, Time, VolumeFault, VolumeId,
+    VolumeRecord, VolumeReports,
 };
 use crate::volumes::{NO_COPY, failover_blocker, fault_of, orphans, report_of, substitutes};
 
@@ -61,7 +61,7 @@ impl VolumeFacts<'_> {
             alerts.extend(diverged.map(|snapshot| snapshot.id).map(|snapshot| {
                 subject.alert(
                     Kind::VolumeDiverged,
-                    format!("snapshot {snapshot} has the data of its previous owner {host}: writes that were not replicated, or older data if that disk went back in time"),
+                    divergence(snapshot, &host),
                     format!(
                         "export that snapshot, and roll back to it only if it has what you need. Then run `bramble volume rm {name} \
                          --snapshot {snapshot}`"
@@ -130,7 +130,7 @@ impl VolumeFacts<'_> {
         if volume.is_reverted {
             return Some(AlertSubject::Volume(name.clone()).alert(Kind::VolumeUnavailable,
 format!("its data on {host} went back in time, as after restoring a disk image. Its apps are stopped"),
-format!("continue with the newer copy: `bramble volume failover {name}`. To discard that copy instead, add --node {host}")));
+format!("continue with the newer copy: `bramble volume failover {name}`. To use the older data instead, add --node {host}")));
         }
         let (cause, force) = if volume.silent_owner(state, reports, id).is_some() {
             (format!("its owner {host} is unreachable"), " --force")
@@ -157,5 +157,17 @@ format!("continue with the newer copy: `bramble volume failover {name}`. To disc
             }
         };
         Some(AlertSubject::Volume(name.clone()).alert(Kind::VolumeUnavailable, what, remedy))
+    }
+}
+
+fn divergence(snapshot: SnapshotId, host: &str) -> String {
+    if snapshot.sequence == SnapshotId::FORGOTTEN {
+        format!(
+            "snapshot {snapshot} on {host} has writes that the volume lost when its owner's disk went back in time"
+        )
+    } else {
+        format!(
+            "snapshot {snapshot} has the data of its previous owner {host}: writes that were not replicated, or older data if that disk went back in time"
+        )
     }
 }

@@ -2,7 +2,8 @@
 
 use super::user_list;
 use crate::model::{
-    AgentId, AppId, OperationKind, ReplicaState, Replication, StoredVolume, Time, VolumeId,
+    AgentId, AppId, OperationKind, ReplicaState, Replication, SnapshotId, StoredVolume, Time,
+    VolumeId,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -75,6 +76,17 @@ pub enum VolumeChange {
     FenceReverted {
         id: VolumeId,
         epoch: u64,
+    },
+    /// Prepares an import into a volume whose owner has lost the data. Requires [`crate::level::NODE_LOSS`].
+    AwaitRestore {
+        id: VolumeId,
+        epoch: u64,
+    },
+    /// Sets [`crate::model::Replica::uncompared`]. Requires [`crate::level::NODE_LOSS`].
+    SetUncompared {
+        id: VolumeId,
+        agent_id: AgentId,
+        snapshot: Option<SnapshotId>,
     },
 }
 

@@ -89,9 +89,7 @@ fn release_copy(state: &mut State, agent_id: AgentId, id: &VolumeId, volume: &Vo
         released.reset();
         released
     });
-    released
-        .replicas
-        .insert(agent_id, Replica { state: ReplicaState::Former, added: state.applied_index });
+    released.replicas.insert(agent_id, Replica::new(ReplicaState::Former, state.applied_index));
 }
 
 /// Forgets the released copies on an agent that are gone, which frees their reserved disk space.

@@ -95,7 +95,7 @@ pub(super) fn end(state: &mut State, operation: u64, error: Option<&str>) {
                 change_owner(state, &id, &to, previous);
             }
             (OperationKind::Move { to }, Some(_)) => {
-                volume.replicas.entry(to).or_insert(Replica { state: ReplicaState::Former, added });
+                volume.replicas.entry(to).or_insert(Replica::new(ReplicaState::Former, added));
             }
             (OperationKind::Convert, None) => volume.format = VolumeFormat::Btrfs,
             (OperationKind::Convert, Some(_)) => volume.abandon_replication(),
@@ -113,9 +113,14 @@ pub(super) fn end(state: &mut State, operation: u64, error: Option<&str>) {
 fn change_owner(state: &mut State, id: &VolumeId, to: &AgentId, previous: ReplicaState) {
     let Some(volume) = state.volumes.get_mut(id) else { return };
     if let Some(owner) = volume.node.replace(to.clone()) {
-        volume.replicas.insert(owner, Replica { state: previous, added: state.applied_index });
+        volume.replicas.insert(owner, Replica::new(previous, state.applied_index));
     }
-    volume.replicas.remove(to);
+    // The new owner has whatever the previous one may have forgotten.
+    if volume.replicas.remove(to).is_some_and(|replica| replica.uncompared.is_some())
+        && volume.is_reverted
+    {
+        volume.replicas.values_mut().for_each(|replica| replica.uncompared = None);
+    }
     volume.epoch += 1;
     volume.is_reverted = false;
     volume.provisioned = true;

@@ -45,17 +45,34 @@ pub(super) fn change(state: &mut State, change: &VolumeChange) -> Outcome {
             return volume_owners::adopt(state, id, *epoch, found);
         }
         VolumeChange::FenceReverted { id, epoch } => {
-            if state.existing_volume(id)?.epoch != *epoch {
-                return Err(VolumeRejection::Outdated);
-            }
+            check_epoch(state, id, *epoch)?;
             state.volumes.update(id, |volume| volume.is_reverted = true);
             return Ok(volume_owners::evict(state, id, "its volume went back in time"));
+        }
+        VolumeChange::AwaitRestore { id, epoch } => {
+            check_epoch(state, id, *epoch)?;
+            state
+                .volumes
+                .update(id, |volume| (volume.awaits_restore, volume.provisioned) = (true, false));
+            return Ok(volume_owners::evict(state, id, "its volume is being restored"));
+        }
+        VolumeChange::SetUncompared { id, agent_id, snapshot } => {
+            state.volumes.update(id, |volume| {
+                volume
+                    .replicas
+                    .entry(agent_id.clone())
+                    .and_modify(|replica| replica.uncompared = *snapshot);
+            });
         }
         VolumeChange::Evacuate { agent_id } => {
             state.draining.entry(agent_id.clone()).and_modify(|drain| drain.moves_volumes = true);
         }
     }
     Ok(Vec::new())
+}
+
+fn check_epoch(state: &State, id: &VolumeId, epoch: u64) -> Result<(), VolumeRejection> {
+    (state.existing_volume(id)?.epoch == epoch).then_some(()).ok_or(VolumeRejection::Outdated)
 }
 
 /// Checks a change without applying it.
@@ -192,7 +209,8 @@ fn set_replica(
     };
     let current = volume.replicas.get(agent_id).filter(|_| new_state != ReplicaState::Seeding);
     let added = current.map_or(state.applied_index, |current| current.added);
-    volume.replicas.insert(agent_id.clone(), Replica { state: new_state, added });
+    let uncompared = volume.replicas.get(agent_id).and_then(|current| current.uncompared);
+    volume.replicas.insert(agent_id.clone(), Replica { state: new_state, added, uncompared });
 }
 
 /// Creates the named volumes that definitions use for the first time, and applies their replication

@@ -89,6 +89,7 @@ pub(crate) fn substitutes<'a>(
     volume: &VolumeRecord,
 ) -> Vec<VolumeCopy<'a>> {
     let mut all = copies(reports, id, volume.node.as_ref());
+    all.retain(|copy| !volume.has_reverted_copy(copy.agent_id));
     all.retain(|copy| {
         volume.format != VolumeFormat::Btrfs || copy.data.format == VolumeFormat::Btrfs
     });

@@ -27,10 +27,13 @@ fn failover_target<'a>(
     is_acceptable: impl Fn(&AgentId) -> bool,
 ) -> Option<(&'a AgentId, Snapshot)> {
     let complete = volume.replicas.iter().filter(|(_, replica)| replica.state.is_complete());
-    let copies = complete.filter(|(to, _)| is_acceptable(to)).filter_map(|(to, _)| {
-        let report = volume.report_from(reports, to, id).filter(|report| report.fault.is_none())?;
-        Some((to, newest_scheduled(&report.snapshots)?))
-    });
+    let copies = complete
+        .filter(|(to, _)| is_acceptable(to) && !volume.has_reverted_copy(to))
+        .filter_map(|(to, _)| {
+            let report =
+                volume.report_from(reports, to, id).filter(|report| report.fault.is_none())?;
+            Some((to, newest_scheduled(&report.snapshots)?))
+        });
     copies.max_by_key(|(_, snapshot)| *snapshot)
 }
 

@@ -9,6 +9,7 @@ mod destination;
 mod failover;
 mod replicas;
 mod requests;
+mod reversion;
 
 pub(crate) use copies::substitutes;
 pub use copies::{VolumeCopy, copies, orphans, orphans_named};
@@ -157,6 +158,13 @@ impl VolumeRecord {
             .filter(|_| self.replica_state(replica) == Some(ReplicaState::Seeding))
     }
 
+    /// Whether the owner has lost the data, and no failover could bring it back.
+    pub fn has_lost_data(&self, reports: &VolumeReports, id: &VolumeId) -> bool {
+        self.provisioned
+            && self.owner_report(reports, id).is_some_and(|report| report.data.is_none())
+            && self.replicas.values().all(|replica| !replica.state.is_complete())
+    }
+
     pub fn owner_report<'a>(
         &self,
         reports: &'a VolumeReports,
@@ -190,10 +198,9 @@ pub fn reconcile(
         if has_data && !volume.provisioned {
             changes.push(VolumeChange::Provisioned { id: id.clone() });
         }
-        let is_reverted =
-            volume.owner_report(seen.reports, id).is_some_and(|report| report.is_reverted);
-        if is_reverted && !volume.is_reverted && state.supports(crate::level::NODE_LOSS) {
-            changes.push(VolumeChange::FenceReverted { id: id.clone(), epoch: volume.epoch });
+        if state.supports(crate::level::NODE_LOSS) {
+            changes.extend(reversion::changes(id, volume, seen.reports));
+            changes.extend(replicas::returned_owners(state, id, volume, seen.reports));
         }
         changes.extend(replicas::state_changes(id, volume, seen.reports));
         if let Some(operation) =

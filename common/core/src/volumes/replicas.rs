@@ -59,6 +59,28 @@ pub(super) fn state_changes(
     changes
 }
 
+/// Records the earlier owners that were removed and have joined again, so that their data becomes a diverged
+/// snapshot. As orphaned data, it would have the ID of the live volume.
+pub(super) fn returned_owners(
+    state: &State,
+    id: &VolumeId,
+    volume: &VolumeRecord,
+    reports: &VolumeReports,
+) -> Vec<VolumeChange> {
+    let has_returned = |agent_id: &&AgentId| {
+        let data = report_of(reports, agent_id, id).and_then(|report| report.data);
+        data.is_some_and(|data| data.primary && data.epoch < volume.epoch)
+            && volume.holders().all(|holder| holder != *agent_id)
+            && !state.is_released(agent_id, id)
+    };
+    state
+        .agents
+        .keys()
+        .filter(has_returned)
+        .map(|agent_id| set(id, volume, agent_id, Some(ReplicaState::Former)))
+        .collect()
+}
+
 /// Returns the next replica to add or retire.
 pub(super) fn membership_change(
     state: &State,

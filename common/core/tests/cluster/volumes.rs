@@ -504,3 +504,22 @@ fn a_replica_moves_to_a_node_on_which_the_app_can_run() {
     settle(&mut cluster, &[("n1", owner), ("n2", report(None)), ("n3", report(None))], 0);
     assert_eq!(states(&cluster), [ReplicaState::Former, ReplicaState::InSync]);
 }
+
+#[test]
+fn an_earlier_owner_that_joins_again_keeps_its_data_as_a_former_copy() {
+    let mut cluster = replicated(None);
+    let (id, to) = (id(&cluster), AgentId::new("n2"));
+    cluster.must(Command::ChangeVolume(VolumeChange::Failover {
+        id: id.clone(),
+        epoch: 1,
+        to,
+        unreachable_since: None,
+    }));
+    let mut found = VolumeReport { applied_epoch: 0, ..report(None) };
+    found.data.as_mut().unwrap().primary = true;
+    let (agent_id, state) = (AgentId::new("n3"), Some(ReplicaState::Former));
+    assert_eq!(
+        next_change(&cluster, &[("n3", found)], 3, 0),
+        Some(VolumeChange::SetReplica { id, epoch: 2, agent_id, state })
+    );
+}

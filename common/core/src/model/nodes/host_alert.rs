@@ -205,8 +205,8 @@ impl HostAlert {
                 "disable it in the network manager (wifi.powersave=2), or until the next boot"
             }
             HostAlertKind::VolumeMissing => {
-                "mount the disk that holds it; to discard the data, run `bramble volume rm \
-                 --force NAME`"
+                "mount the disk that holds it, or run `bramble restore --volume NAME`; to discard the \
+                 data, run `bramble volume rm --force NAME`"
             }
             HostAlertKind::MemoryUnprotected => {
                 "find the largest app with `bramble top`, and restart it or move it to another node"

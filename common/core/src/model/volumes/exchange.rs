@@ -1,7 +1,8 @@
 //! The leader's volume assignments and the agents' volume reports. Neither is stored in the log.
 
 use crate::model::{
-    AgentId, OperationKind, ReplicaState, Snapshot, State, VolumeFormat, VolumeId, VolumeRecord,
+    AgentId, OperationKind, ReplicaState, Snapshot, SnapshotId, State, VolumeFormat, VolumeId,
+    VolumeRecord,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,6 +20,9 @@ pub struct VolumeAssignment {
     /// The move that makes this node's copy the primary once the node has verified it.
     #[serde(default)]
     pub verify: Option<u64>,
+    /// [`crate::model::Replica::uncompared`], once that owner no longer contacts this node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uncompared: Option<SnapshotId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +41,9 @@ pub enum VolumeRole {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Primary {
     pub provisioned: bool,
+    /// Whether missing data may be replaced with an empty volume, into which a backup is imported.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaces_missing: bool,
     pub seed: Option<String>,
     pub interval_ms: Option<u64>,
     /// The nodes that receive snapshots, each with [`crate::model::Replica::added`].
@@ -120,6 +127,9 @@ pub struct ReplicaReport {
     /// The [`crate::model::Replica::added`] to which this refers. Earlier versions do not report it.
     #[serde(default)]
     pub added: Option<u64>,
+    /// The owner's last snapshot at its startup, until it has seen that the replica has no later one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uncompared: Option<SnapshotId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -152,7 +162,13 @@ impl State {
         let VolumeRecord { epoch, format, size_bytes, last_move, .. } = *volume;
         let takes_over = format == VolumeFormat::Btrfs && volume.moving_to() == Some(agent_id);
         let verify = volume.operation.as_ref().filter(|_| takes_over).map(|operation| operation.id);
-        Some(VolumeAssignment { epoch, format, size_bytes, role, last_move, verify })
+        let is_retired = matches!(role, VolumeRole::Former { .. });
+        let uncompared = volume
+            .replicas
+            .get(agent_id)
+            .and_then(|replica| replica.uncompared)
+            .filter(|last| is_retired || last.epoch < epoch);
+        Some(VolumeAssignment { epoch, format, size_bytes, role, last_move, verify, uncompared })
     }
 
     fn volume_role(
@@ -193,6 +209,7 @@ impl State {
         });
         Primary {
             provisioned: volume.provisioned,
+            replaces_missing: volume.awaits_restore && !volume.provisioned,
             seed: volume.seed.clone(),
             interval_ms: volume.replication.map(|replication| replication.interval_ms),
             replicas: volume

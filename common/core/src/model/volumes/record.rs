@@ -98,6 +98,16 @@ pub struct Replica {
     /// The log index at which the replica was added. The owner's knowledge of the replica's
     /// snapshots is valid only while this stays the same.
     pub added: u64,
+    /// The last snapshot of an owner that started while the replica was absent. If the replica has a later one of
+    /// that epoch, the owner's disk went back in time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uncompared: Option<SnapshotId>,
+}
+
+impl Replica {
+    pub fn new(state: ReplicaState, added: u64) -> Self {
+        Self { state, added, uncompared: None }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -57,6 +57,10 @@ impl SnapshotKind {
 }
 
 impl SnapshotId {
+    /// The sequence number of data that a reverted owner has lost. That owner may have reused any other, and a
+    /// promotion does not start from the lowest.
+    pub const FORGOTTEN: u64 = 0;
+
     pub fn parse(text: &str) -> Option<Self> {
         let (epoch, sequence) = text.split_once('.')?;
         Some(Self { epoch: epoch.parse().ok()?, sequence: sequence.parse().ok()? })
