@@ -11,6 +11,7 @@ use bramble_tests::{
     skopeo_copy, succeed,
 };
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::process::Output;
 use std::time::Duration;
 
@@ -150,6 +151,31 @@ fn a_full_disk_loses_only_unused_images_that_can_be_pulled_again() {
         Some(listed(&node)).filter(|listing| !listing.contains("second"))
     });
     assert!(left.contains("used") && left.contains("loaded") && !left.contains("first"), "{left}");
+}
+
+#[e2e(full, seconds = 30)]
+fn deleting_the_layers_of_an_oversized_image_does_not_repeat_its_download() {
+    require_registry();
+    let disk = Disk::of_megabytes(150);
+    let mut node = Node::builder().data_dir(&disk.0.path().join("data")).prepare();
+    node.set_timer("image-gc", Duration::from_secs(1));
+    node.up();
+    let registry = RunningRegistry::start(&node, "localhost:5000", &Protection::default());
+    // Only the first layer fits, because 64 MiB are reserved.
+    let image = speaker("large").file("a", &vec![0; 10 << 20]).upper_layer("b", &vec![0; 90 << 20]);
+    push(&node, &image, &registry.image("large"), &[]);
+    let mut large = app("large", &registry.image("large"));
+    (large["backoffSeconds"], large["backoffFactor"]) = (1.into(), 1.into());
+    node.api("POST", "/v2/apps", Some(&large.to_string())).expect(201);
+    let mut failed = BTreeSet::new();
+    eventually("six failures", || {
+        let failure = node.get("/v2/apps/large")["app"]["lastTaskFailure"].take();
+        assert!(failure["message"].as_str()?.contains("not enough disk space"), "{failure}");
+        failed.insert(failure["taskId"].to_string());
+        (failed.len() == 6).then_some(())
+    });
+    assert_eq!(registry.manifest_requests("GET"), 1);
+    assert_eq!(registry.blob_downloads(), 3, "the configuration and two layers");
 }
 
 #[e2e(full, slots = 3)]

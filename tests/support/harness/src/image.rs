@@ -28,6 +28,8 @@ pub struct BusyboxImage {
     pub links: Vec<(String, String)>,
     /// The absolute paths of programs and libraries to copy from the host.
     pub programs: BTreeSet<String>,
+    /// Tar archives of the layers above the one with busybox.
+    pub upper_layers: Vec<Vec<u8>>,
 }
 
 impl BusyboxImage {
@@ -47,6 +49,7 @@ impl BusyboxImage {
             files: Vec::new(),
             links: Vec::new(),
             programs: BTreeSet::new(),
+            upper_layers: Vec::new(),
         }
     }
 
@@ -99,10 +102,21 @@ impl BusyboxImage {
         layer.into_inner().expect("the layer is complete")
     }
 
+    /// Adds a layer with one file.
+    #[must_use]
+    pub fn upper_layer(mut self, path: &str, content: &[u8]) -> Self {
+        let mut layer = tar::Builder::new(Vec::new());
+        append(&mut layer, path, content, 0o644, tar::EntryType::Regular);
+        self.upper_layers.push(layer.into_inner().expect("the layer is complete"));
+        self
+    }
+
     /// Write the archive into `directory`; returns its path.
     pub fn save(&self, directory: &Path) -> PathBuf {
-        let layer = self.layer();
-        let layer_digest = sha256(&layer);
+        let base = self.layer();
+        let layers = Vec::from_iter([&base].into_iter().chain(&self.upper_layers));
+        let digests = Vec::from_iter(layers.iter().map(|layer| sha256(layer)));
+        let diff_ids = Vec::from_iter(digests.iter().map(|digest| format!("sha256:{digest}")));
         let config = json!({
             "architecture": self.architecture,
             "os": "linux",
@@ -117,18 +131,20 @@ impl BusyboxImage {
                 "WorkingDir": self.working_directory,
                 "Healthcheck": { "Test": self.health, "Interval": 500_000_000u64 },
             },
-            "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{layer_digest}")] },
+            "rootfs": { "type": "layers", "diff_ids": diff_ids },
         })
         .to_string();
         let config_name = format!("{}.json", sha256(config.as_bytes()));
-        let layer_name = format!("{layer_digest}/layer.tar");
+        let names = Vec::from_iter(digests.iter().map(|digest| format!("{digest}/layer.tar")));
         let manifest = json!([{
-            "Config": config_name, "RepoTags": [self.name], "Layers": [layer_name],
+            "Config": config_name, "RepoTags": [self.name], "Layers": names,
         }])
         .to_string();
         let mut archive = tar::Builder::new(Vec::new());
         append(&mut archive, &config_name, config.as_bytes(), 0o644, tar::EntryType::Regular);
-        append(&mut archive, &layer_name, &layer, 0o644, tar::EntryType::Regular);
+        for (name, layer) in names.iter().zip(layers) {
+            append(&mut archive, name, layer, 0o644, tar::EntryType::Regular);
+        }
         append(&mut archive, "manifest.json", manifest.as_bytes(), 0o644, tar::EntryType::Regular);
         let path = directory.join(format!("{}.tar", self.name.replace(['/', ':'], "_")));
         let bytes = archive.into_inner().expect("the archive is complete");
