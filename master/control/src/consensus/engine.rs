@@ -106,7 +106,11 @@ impl Engine {
         });
         // After `restore` or `recover`, the membership is from a snapshot beyond the log.
         match last.filter(|_| is_sole_voter && last > *membership.log_id()) {
-            Some(last) => voter.reversion.enable(&voter, last.index),
+            Some(last) => {
+                let learners = membership.nodes().filter(|(member, _)| **member != id);
+                let learners = learners.map(|(_, peer)| peer.id.clone());
+                voter.reversion.enable(&voter, last.index, *membership.log_id(), learners);
+            }
             None => voter.reversion.disable(),
         }
         let (proposer, batcher) =

@@ -6,8 +6,10 @@
 use super::log_store::{LogError, LogStore};
 use super::record::{self, ENTRIES_END};
 use super::types::{LogId, Vote};
+use bramble_core::model::NodeId;
 use bramble_storage::record_checksum;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use thiserror::Error;
 
 /// The content of a master's watermark file.
@@ -23,6 +25,23 @@ pub(super) struct Watermark {
     /// The entry that removed this master from Raft. The master must not vote until it has this
     /// entry, because a candidate could count the vote towards a quorum of the old membership.
     pub floor: Option<LogId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uncompared: Option<Uncompared>,
+}
+
+/// A node's master and its agent learn of entries separately.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Witness {
+    Master(NodeId),
+    Agent(NodeId),
+}
+
+/// The learners that an only voter has not reached since it started, each with the end of the log at that start.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Uncompared {
+    /// Under another membership, they may have received entries from another leader.
+    pub membership: Option<LogId>,
+    pub last_indexes: BTreeMap<Witness, u64>,
 }
 
 impl Watermark {
