@@ -178,6 +178,8 @@ fn an_owner_that_went_back_in_time_keeps_the_newer_replica() {
     let node = cluster.lab.node(0);
     node.doctor_reports("bramble volume failover db`. To use");
     assert!(node.tasks("db").is_empty());
+    let import = node.bramble_with_input(&["volume", "import", "db"], &[0; 1024]);
+    assert!(String::from_utf8_lossy(&import.stderr).contains("its replica has newer data"));
     node.succeeds(&["volume", "failover", "db"]);
     assert_eq!(node.shell("db", "cat data/file"), "new\n");
     node.replicated("db");
@@ -300,6 +302,39 @@ fn a_learner_keeps_the_state_that_its_reverted_voter_lacks() {
     cluster.lab.start([1]);
     cluster.write(&[1], "PUT", "/v2/apps/june?force=true", r#"{"instances": 2}"#);
     cluster.wait_for_sleepers("8101", 2);
+}
+
+#[e2e(full, seconds = 50, slots = 2)]
+fn a_reverted_voter_is_detected_after_it_has_overtaken_its_learner_and_restarted() {
+    let mut cluster = Cluster::of(hosts(2, 0), 1);
+    cluster.start_all();
+    let create = |cluster: &Cluster, name: &str, count: usize| {
+        for number in 0..count {
+            cluster.write(
+                &[0],
+                "POST",
+                "/v2/apps",
+                &sleep_app(&format!("{name}{number}"), "8104", 0),
+            );
+        }
+    };
+    // An absent learner must not make ordinary restarts look like a reverted disk.
+    cluster.lab.power_off(1);
+    while_off(&mut cluster, 0, SAVE_DISK);
+    cluster.lab.power_on(1);
+    create(&cluster, "june", 3);
+    cluster.wait_healthy();
+    while_off(&mut cluster, 0, "true");
+    cluster.wait_healthy();
+
+    cluster.lab.power_off(1);
+    while_off(&mut cluster, 0, REVERT_DISK);
+    create(&cluster, "july", 40);
+    while_off(&mut cluster, 0, "true");
+    cluster.lab.power_on(1);
+    eventually("the exit of the master", || (!cluster.lab.node_mut(0).is_up()).then_some(()));
+    cluster.lab.start([0]);
+    cluster.lab.node(0).doctor_reports("went back in time");
 }
 
 #[e2e(full, seconds = 40, slots = 2)]

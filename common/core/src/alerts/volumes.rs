@@ -128,9 +128,7 @@ impl VolumeFacts<'_> {
             volume.node.as_ref().filter(|_| volume.provisioned && volume.replication.is_some())?;
         let (name, host) = (&volume.name, state.agent_name(owner));
         if volume.is_reverted {
-            return Some(AlertSubject::Volume(name.clone()).alert(Kind::VolumeUnavailable,
-format!("its data on {host} went back in time, as after restoring a disk image. Its apps are stopped"),
-format!("continue with the newer copy: `bramble volume failover {name}`. To use the older data instead, add --node {host}")));
+            return Some(reversion(state, id, name, &host));
         }
         let (cause, force) = if volume.silent_owner(state, reports, id).is_some() {
             (format!("its owner {host} is unreachable"), " --force")
@@ -158,6 +156,24 @@ format!("continue with the newer copy: `bramble volume failover {name}`. To use 
         };
         Some(AlertSubject::Volume(name.clone()).alert(Kind::VolumeUnavailable, what, remedy))
     }
+}
+
+fn reversion(state: &State, id: &VolumeId, name: &str, host: &str) -> Alert {
+    let what = format!(
+        "its data on {host} went back in time, as after restoring a disk image. Its apps are stopped"
+    );
+    let mut remedy = format!(
+        "continue with the newer copy: `bramble volume failover {name}`. To use the data on {host} instead, add --node {host}"
+    );
+    let users = state.volume_group([id]).1;
+    if let Some(pinned) = users.iter().find(|user| user.app.pinned_node() == Some(host)) {
+        let app = &pinned.app.id;
+        remedy += &format!(". {app} is pinned, so then run `bramble volume move {name} {host}`");
+    }
+    remedy += &format!(
+        ". The node's other data is old too: `bramble restore --node {host} --backup ID` restores it from an earlier backup"
+    );
+    AlertSubject::Volume(name.into()).alert(Kind::VolumeUnavailable, what, remedy)
 }
 
 fn divergence(snapshot: SnapshotId, host: &str) -> String {

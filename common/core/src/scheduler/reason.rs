@@ -285,8 +285,8 @@ impl Reason {
             Reason::SecretMissing { name } => format!("bramble secret create {name}"),
             Reason::NoCorrespondingReservationFound { host } => {
                 format!(
-                    "bring {host} back online, run `bramble node replace {host} NEW`, or discard the data: \
-                     DELETE the tasks with wipe=true"
+                    "if the app cannot run there, use `bramble volume move`. If {host} is lost, run `bramble node \
+                     replace {host} NEW`, or discard the data: DELETE the tasks with wipe=true"
                 )
             }
             Reason::Volume { conflict, host } => conflict.suggested_fix(host),

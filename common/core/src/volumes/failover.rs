@@ -4,12 +4,12 @@
 //! under a lease, and the leader waits until the tasks have exited or their leases have certainly
 //! expired.
 
-use super::{Observations, fault_of, report_of};
+use super::{Observations, report_of};
 use crate::command::VolumeChange;
 use crate::level;
 use crate::model::{
-    AgentId, FAILOVER_VOTERS_MIN, OperationKind, ReplicaState, Snapshot, State, VolumeFault,
-    VolumeId, VolumeOperation, VolumeRecord, VolumeReports, newest_scheduled,
+    AgentId, FAILOVER_VOTERS_MIN, OperationKind, ReplicaState, Snapshot, State, VolumeId,
+    VolumeOperation, VolumeRecord, VolumeReports, newest_scheduled,
 };
 use crate::scheduler::AgentFit;
 
@@ -156,10 +156,7 @@ pub(super) fn advance(
             .all(|(id, _)| state.tasks_mounting(id).next().is_none())
             .then_some(failover);
     }
-    if members
-        .iter()
-        .any(|(id, _)| fault_of(seen.reports, owner, id) == Some(VolumeFault::Unusable))
-    {
+    if members.iter().any(|(id, volume)| volume.is_unusable_on(seen.reports, id, owner)) {
         return Some(VolumeChange::StopTasks { operation });
     }
     // The owner has been refused leases since the operation began, so it cannot get one in time.

@@ -78,8 +78,8 @@ pub fn failing_copies(state: &State, reports: &VolumeReports) -> BTreeSet<(Volum
     let replicated = state.volumes.managed().filter(|(_, volume)| volume.desired_replicas() > 0);
     let failing = replicated.flat_map(|(id, volume)| {
         let is_failing = move |holder: &&AgentId| match report_of(reports, holder, id) {
-            Some(report) => {
-                report.fault == Some(VolumeFault::Unusable)
+            Some(_) => {
+                volume.is_unusable_on(reports, id, holder)
                     || volume.seeding_error(reports, id, holder).is_some()
             }
             None => volume.provisioned && volume.node.as_ref() == Some(holder),
@@ -156,6 +156,17 @@ impl VolumeRecord {
             .error
             .as_deref()
             .filter(|_| self.replica_state(replica) == Some(ReplicaState::Seeding))
+    }
+
+    /// Whether a node's copy has failed. A reverted owner stays fenced, whichever disk it boots from next.
+    pub(crate) fn is_unusable_on(
+        &self,
+        reports: &VolumeReports,
+        id: &VolumeId,
+        node: &AgentId,
+    ) -> bool {
+        fault_of(reports, node, id) == Some(VolumeFault::Unusable)
+            || (self.is_reverted && self.node.as_ref() == Some(node))
     }
 
     /// Whether the owner has lost the data, and no failover could bring it back.

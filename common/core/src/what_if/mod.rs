@@ -5,7 +5,7 @@ mod rehearsal;
 use crate::deploy::{Holdings, needed_images};
 use crate::model::{
     AgentId, App, AppId, DataItem, Goal, Instance, NodeId, Offer, State, Time, UnreachableStrategy,
-    VolumeId, VolumeReports,
+    VolumeId, VolumeRecord, VolumeReports,
 };
 use crate::scheduler::Reason;
 use crate::{taskenv, volumes};
@@ -181,9 +181,8 @@ impl Judge<'_> {
 
     fn obstacle(&self, app: &App, instance: &Instance) -> Risk {
         let Facts { state, reports, voters, .. } = self.facts;
-        let is_pinned = app.pinned_node() == Some(&state.agent_name(self.lost));
         // Replicating its volumes would not let it move.
-        if is_pinned && app.bound_paths().next().is_some() {
+        if app.pinned_node() == Some(&state.agent_name(self.lost)) {
             return Risk::Pinned;
         }
         let volumes = mounted(instance).filter_map(|id| self.after.state.volumes.get_key_value(id));
@@ -200,7 +199,6 @@ impl Judge<'_> {
             }
         }
         match self.after.blockers.get(&app.id) {
-            _ if is_pinned => Risk::Pinned,
             _ if !self.has_quorum => Risk::NoQuorum,
             Some(blockers) => Risk::NoNodeFits(blockers.clone()),
             None if app.unreachable == UnreachableStrategy::Disabled => Risk::NeverReplaced,
@@ -230,6 +228,17 @@ fn mounted(instance: &Instance) -> impl Iterator<Item = &VolumeId> {
     reserved.chain(instance.task.iter().flat_map(|task| task.volumes.values()))
 }
 
+/// Whether only the replicas have a volume's current data in a usable form.
+fn lacks_owner(
+    state: &State,
+    reports: &VolumeReports,
+    id: &VolumeId,
+    volume: &VolumeRecord,
+) -> bool {
+    volume.silent_owner(state, reports, id).is_some()
+        || volume.node.as_ref().is_some_and(|owner| volume.is_unusable_on(reports, id, owner))
+}
+
 /// Returns the data of an agent, each with its best copy elsewhere.
 pub fn data_on(
     state: &State,
@@ -241,11 +250,15 @@ pub fn data_on(
         let replica = match &item {
             DataItem::Path(directory) => state.has_path(agent_id, directory).then_some(None)?,
             DataItem::Volume(name) => {
-                let (id, volume) = state
-                    .volume_named(name)
-                    .filter(|(_, volume)| volume.node.as_ref() == Some(agent_id))?;
-                let copies = volumes::substitutes(reports, id, volume);
-                copies.into_iter().filter(|copy| !copy.is_corrupt).find_map(|copy| {
+                let (id, volume) = state.volume_named(name)?;
+                let mut copies = volumes::substitutes(reports, id, volume);
+                copies.retain(|copy| !copy.is_corrupt);
+                let has_copy = copies.iter().any(|copy| copy.agent_id == agent_id);
+                let is_owner = volume.node.as_ref() == Some(agent_id);
+                if !(is_owner || has_copy && lacks_owner(state, reports, id, volume)) {
+                    return None;
+                }
+                copies.into_iter().filter(|copy| copy.agent_id != agent_id).find_map(|copy| {
                     Some(BestCopy::Replica {
                         agent_id: copy.agent_id.clone(),
                         taken_at: copy.snapshot?.taken_at,

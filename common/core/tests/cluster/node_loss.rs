@@ -152,13 +152,13 @@ fn a_recreated_app_waits_for_the_retained_volume_of_a_lost_node() {
     }
 }
 
+fn pin_to_a() -> Constraint {
+    Constraint { field: "hostname".into(), operator: Operator::Is, value: Some("a".into()) }
+}
+
 fn bind(cluster: &mut TestCluster, path: &str) {
     let mut app = resident(&format!("{path}/web"), 0, 8);
-    app.constraints = vec![Constraint {
-        field: "hostname".into(),
-        operator: Operator::Is,
-        value: Some("a".into()),
-    }];
+    app.constraints = vec![pin_to_a()];
     app.container.as_mut().expect("the app has a container").volumes = vec![Volume::External {
         container_path: "data".into(),
         mode: VolumeMode::ReadWrite,
@@ -209,4 +209,11 @@ fn the_paths_of_a_successor_with_the_same_name_are_not_lost() {
     assert_eq!(Vec::from_iter(data.keys().map(DataItem::to_string)), ["a:/fresh"]);
     replace(&mut cluster, "a", "new");
     assert_eq!(Vec::from_iter(cluster.state.awaited_paths().map(|host| &host.path)), ["/old"]);
+}
+
+#[test]
+fn a_replica_is_no_remedy_for_a_pinned_app() {
+    let db = App { constraints: vec![pin_to_a()], ..resident("/db", 1, 8) };
+    let predicted = loss(&deployed(&["a", "b", "c"], [db]), "a", &Holdings::default());
+    assert_eq!(predicted.apps[&AppId::new("/db")].risk, Some(Risk::Pinned));
 }

@@ -6,6 +6,7 @@ use bramble_core::model::*;
 use bramble_core::volumes::{
     Observations, failing_copies, manual_failover, movable_before_removal, orphans_named, reconcile,
 };
+use bramble_core::what_if::{BestCopy, data_on};
 use std::collections::BTreeMap;
 
 const AFTER_MS: u64 = 20_000;
@@ -522,4 +523,35 @@ fn an_earlier_owner_that_joins_again_keeps_its_data_as_a_former_copy() {
         next_change(&cluster, &[("n3", found)], 3, 0),
         Some(VolumeChange::SetReplica { id, epoch: 2, agent_id, state })
     );
+}
+
+#[test]
+fn a_replica_counts_as_data_at_risk_while_its_owner_is_down_or_reverted() {
+    let mut cluster = replicated(None);
+    let (id, replica) = (id(&cluster), AgentId::new("n2"));
+    let reports =
+        ["n1", "n2"].map(|node| (AgentId::new(node), [(id.clone(), report(None))].into()));
+    let reports = VolumeReports::from(reports);
+    let at_risk =
+        |cluster: &TestCluster| Vec::from_iter(data_on(&cluster.state, &reports, &replica));
+    let lost = [(DataItem::Volume("db".into()), BestCopy::None)];
+    assert_eq!(at_risk(&cluster), lost);
+    set_reachable(&mut cluster, true);
+    assert_eq!(at_risk(&cluster), []);
+    cluster.must(Command::ChangeVolume(VolumeChange::FenceReverted { id, epoch: 1 }));
+    assert_eq!(at_risk(&cluster), lost);
+}
+
+#[test]
+fn a_reverted_owner_fails_over_even_if_it_reports_no_fault_later() {
+    let mut cluster = replicated(Some(AFTER_MS));
+    let (id, kind) = (id(&cluster), OperationKind::Failover);
+    set_reachable(&mut cluster, true);
+    cluster.must(Command::ChangeVolume(VolumeChange::FenceReverted { id: id.clone(), epoch: 1 }));
+    let reports = [("n1", report(None)), ("n2", report(None))];
+    let begin = VolumeChange::Begin { id, kind };
+    assert_eq!(next_change(&cluster, &reports, 3, AFTER_MS), Some(begin.clone()));
+    cluster.must(Command::ChangeVolume(begin));
+    let next = next_change(&cluster, &reports, 3, AFTER_MS);
+    assert!(matches!(next, Some(VolumeChange::StopTasks { .. })), "{next:?}");
 }

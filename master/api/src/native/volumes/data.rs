@@ -85,6 +85,11 @@ pub(crate) async fn prepare_import(
 ) -> Result<(VolumeId, AgentId), ApiError> {
     let Target { id, volume, .. } = Target::find(call, name)?;
     volume.check_idle().map_err(rejected)?;
+    if volume.is_reverted {
+        return Err(ApiError::Volume(format!(
+            "{name} went back in time, and its replica has newer data. Run `bramble volume failover {name}` first"
+        )));
+    }
     if call.api().leader_state.volumes.read(|reports| volume.has_lost_data(reports, &id)) {
         call.require_level(level::NODE_LOSS, "imports into volumes whose data is missing")?;
         commit(call, VolumeChange::AwaitRestore { id: id.clone(), epoch: volume.epoch }).await?;
