@@ -1,6 +1,7 @@
 //! Reads a repository back, and records whether it is damaged.
 
-use super::read::{DATA_TIMEOUT, check_access};
+use super::catalog::{PREPARATION, ResticSnapshot};
+use super::read::{DATA_TIMEOUT, check_access, snapshots};
 use super::session::Session;
 use crate::backup::FullBackupError;
 use crate::leader::Leader;
@@ -47,7 +48,10 @@ pub(super) async fn verify_sample(
     let statistics =
         statistics.ok().and_then(|output| serde_json::from_slice::<Statistics>(&output).ok());
     let bytes = statistics.map_or(u64::MAX, |statistics| statistics.total_size);
-    check(leader, session, &sample(bytes, recorded(leader).count)).await
+    let Verification { count, damage } = recorded(leader);
+    let extent = sample(bytes, count);
+    let found = check(session, &extent).await?;
+    record(leader, found.or(damage.filter(|_| extent != READ_ALL))).await
 }
 
 pub async fn verify_all(leader: &Leader, repository: &Repository) -> Result<(), FullBackupError> {
@@ -57,24 +61,42 @@ pub async fn verify_all(leader: &Leader, repository: &Repository) -> Result<(), 
     let session = Session::start(leader, repository).await?;
     let checked = async {
         check_access(&session).await?;
-        check(leader, &session, READ_ALL).await
+        let damage = match check(&session, READ_ALL).await? {
+            None => truncation(&snapshots(&session, &[]).await?),
+            found => found,
+        };
+        record(leader, damage).await
     };
     let checked = checked.await;
     session.stop().await;
     checked
 }
 
-async fn check(leader: &Leader, session: &Session, extent: &str) -> Result<(), FullBackupError> {
-    let Verification { count, damage } = recorded(leader);
-    let damage = match session.run(&["check", "--quiet", "--no-lock", extent], DATA_TIMEOUT).await {
-        Ok(_) => damage.filter(|_| extent != READ_ALL),
+/// Returns the damage that restic finds.
+async fn check(session: &Session, extent: &str) -> Result<Option<String>, FullBackupError> {
+    match session.run(&["check", "--quiet", "--no-lock", extent], DATA_TIMEOUT).await {
+        Ok(_) => Ok(None),
         Err(error) if error.is_reported_as("repository contains errors") => {
-            Some("`restic check` has found errors".to_string())
+            Ok(Some("`restic check` has found errors".into()))
         }
-        Err(error) => return Err(error),
-    };
+        Err(error) => Err(error),
+    }
+}
+
+/// A repair leaves a consistent repository, but the cluster still counts on the items of the newest backup.
+fn truncation(snapshots: &[ResticSnapshot]) -> Option<String> {
+    let newest =
+        snapshots.iter().filter_map(ResticSnapshot::backup).filter(|id| *id != PREPARATION);
+    let newest = newest.max();
+    snapshots
+        .iter()
+        .any(|snapshot| snapshot.has_lost_data && snapshot.backup() == newest)
+        .then(|| "a repair has removed data from the newest backup, so take a new one".into())
+}
+
+async fn record(leader: &Leader, damage: Option<String>) -> Result<(), FullBackupError> {
     if leader.store.read(|state| state.supports(level::NODE_LOSS)) {
-        let result = Verification { count: count + 1, damage: damage.clone() };
+        let result = Verification { count: recorded(leader).count + 1, damage: damage.clone() };
         leader.commit(Command::ChangeBackups(BackupChange::Verified(result))).await?;
     }
     damage.map_or(Ok(()), |damage| Err(FullBackupError::Damaged(damage)))
