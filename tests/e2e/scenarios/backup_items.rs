@@ -157,9 +157,17 @@ fn unusual_files_return_from_a_repository_and_its_damage_is_found() {
     shop.spoil_and_restore(&[]);
     node.succeeds(&["backup", "extract", "shop_plain", "hard", "--to", text(&out)]);
     assert_eq!(sh(&out, "cat ./*"), "one\n");
+    let (files, single) = (node.root().join("shop/files"), node.root().join("single"));
+    let absolute = files.join("hard");
+    node.succeeds(&["backup", "extract", text(&files), text(&absolute), "--to", text(&single)]);
+    assert_eq!(sh(&single, "cat ./*"), "one\n");
     node.shell("shop/web", "rm /b/hard");
     node.api("POST", "/v1/bramble/restore/item", Some(r#"{"item": "shop_plain"}"#)).expect(200);
     assert_eq!(node.shell("shop/web", "cat /b/hard"), "one\n");
+
+    std::fs::rename(&files, node.root().join("away")).unwrap();
+    let warning = here(node, "up -d").output().unwrap().stderr;
+    assert!(String::from_utf8_lossy(&warning).contains("is missing, and starts empty"));
 
     node.succeeds(&["backup", "verify"]);
     damage(&server.directory, "ls -S data/*/* | head -1");
@@ -230,8 +238,12 @@ fn a_copy_that_restic_has_repaired_is_not_restored() {
     sh(&server.directory, "rm $(ls -S data/*/* | grep -vFf ../before | head -1)");
     sh(&server.directory, &format!("{restic} repair index && {restic} repair snapshots --forget"));
 
+    assert!(node.fails(&["backup", "verify"]).contains("removed data from the newest backup"));
+    node.doctor_reports("the backup repository is damaged");
     let restored = node.bramble(&["restore", "--volume", "db"]);
     let messages = String::from_utf8_lossy(&restored.stderr);
     assert!(messages.contains("is partial, and lacks db"), "{messages}");
     assert_eq!(node.shell("db", "cat data/file"), "first\n");
+    node.succeeds(&["backup", "run"]);
+    node.succeeds(&["backup", "verify"]);
 }

@@ -141,7 +141,8 @@ pub(super) async fn resolve(
                     None => "is not bound for this app",
                 };
                 return Err(TerminalStatus::failed(format!(
-                    "{path} {problem}. Run `bramble compose up -d` as root on {}, in the project's directory",
+                    "{path} {problem}. Run `bramble compose up -d` as root on {0}, in the project's directory. \
+                     If its files are lost, first run `bramble restore --path {0}:{path}`",
                     driver.name
                 )));
             }

@@ -86,23 +86,26 @@ pub(super) async fn find_one(
     let saved: Vec<DataItem> =
         newest.contents.items.iter().filter_map(BackupItem::data_item).collect();
     let has_path =
-        |item: &&DataItem| item.path().is_some_and(|host| host.path == text.trim_end_matches('/'));
-    let mut paths: Vec<&DataItem> =
-        list.items.iter().map(|view| &view.item).filter(has_path).collect();
-    if paths.is_empty() {
-        paths.extend(saved.iter().filter(has_path));
+        |item: &DataItem| item.path().is_some_and(|host| host.path == text.trim_end_matches('/'));
+    let mut paths: Vec<DataItem> =
+        list.items.iter().map(|view| view.item.clone()).filter(has_path).collect();
+    for entry in backups.entries.iter().filter(|_| text.starts_with('/')) {
+        if !paths.is_empty() {
+            break;
+        }
+        // `find` reports a backup that cannot be opened.
+        let Ok(source) = backups.source(entry).await else { continue };
+        paths.extend(
+            source.contents.items.iter().filter_map(BackupItem::data_item).filter(has_path),
+        );
     }
     ensure!(paths.len() < 2, "several nodes have {text}. Name it as NODE:PATH");
-    let item =
-        paths.pop().cloned().unwrap_or_else(|| text.trim_end_matches('/').to_string().into());
+    let item = paths.pop().unwrap_or_else(|| text.trim_end_matches('/').to_string().into());
     let wanted = list.get(&item).cloned().unwrap_or_else(|| DataItemView::new(item));
     find(backups, list, vec![wanted]).await?.copies.pop().with_context(|| {
         let names: Vec<String> = saved.iter().map(ToString::to_string).collect();
-        format!(
-            "the backup of {} has no volume or path {text}. It has: {}",
-            newest.made_at(),
-            names.join(", ")
-        )
+        let names = if names.is_empty() { "none".into() } else { names.join(", ") };
+        format!("the backup of {} has no volume or path {text}. It has: {names}", newest.made_at())
     })
 }
 

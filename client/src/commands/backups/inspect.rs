@@ -169,11 +169,11 @@ pub(super) async fn extract(client: &Client, args: &ExtractArgs) -> Result<u8> {
         (!copy.saved.is_archive)
             .then(|| format!("--strip-components={}", root.matches('/').count())),
     );
+    let host_path = format!("{}/", copy.saved.name.trim_end_matches('/'));
     tar.args(args.files.iter().map(|file| {
-        format!(
-            "{root}{}",
-            file.trim_start_matches(&root).trim_start_matches("./").trim_matches('/')
-        )
+        let absolute = file.strip_prefix(&host_path).filter(|_| file.starts_with('/'));
+        let file = absolute.unwrap_or(file.trim_start_matches(&root));
+        format!("{root}{}", file.trim_start_matches("./").trim_matches('/'))
     }));
     run_tar(client, &copy, &mut tar)
         .await

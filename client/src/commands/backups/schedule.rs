@@ -181,6 +181,9 @@ async fn list(client: &Client, global: &GlobalArgs, all: bool) -> Result<()> {
     if stored.extract_if(.., |backup| backup.partial && !all).count() > 0 {
         note!("note: there are partial backups too. Add --all to list them");
     }
+    if let Some(error) = client.call(op::GetBackupSchedule::new()).await?.parse()?.last_error {
+        note!("warning: the last backup failed: {}", escape_line(&error));
+    }
     if global.json {
         return print_json(&serde_json::to_value(stored)?);
     }

@@ -2,6 +2,7 @@
 
 use super::compose_files::locate;
 use crate::api::Client;
+use crate::output::note;
 use anyhow::{Context, Result};
 use bramble_compose::Cluster;
 use bramble_protocol::native::{BindRequest, Binding, BoundPath};
@@ -26,7 +27,11 @@ pub async fn bind(
     group: &str,
     binds: &BTreeMap<String, bool>,
 ) -> Result<()> {
-    for path in binds.keys().filter(|path| !Path::new(path).exists()) {
+    let missing = Vec::from_iter(binds.keys().filter(|path| !Path::new(path).exists()));
+    if !missing.is_empty() {
+        warn_about_backups(client, group, &missing).await;
+    }
+    for path in missing {
         std::fs::create_dir_all(path).with_context(|| format!("failed to create {path}"))?;
     }
     let paths = binds
@@ -40,6 +45,22 @@ pub async fn bind(
         )
         .await?;
     Ok(())
+}
+
+/// Deleting a directory is the usual way to reset a service, so an empty one is not refused.
+async fn warn_about_backups(client: &Client, group: &str, missing: &[&String]) {
+    let items = client.data_items().await.unwrap_or_default().items;
+    for view in items.iter().filter(|view| view.has_backup && !view.awaits_restore) {
+        let is_missing = view.item.path().is_some_and(|host| missing.contains(&&host.path));
+        if is_missing && view.project.as_ref().is_some_and(|id| id.trim_start_matches('/') == group)
+        {
+            note!(
+                "warning: {} is missing, and starts empty. To get its files from a backup, run `bramble restore {}`",
+                view.item,
+                view.item.flag()
+            );
+        }
+    }
 }
 
 /// Removes `.` and `..` without resolving symlinks, as Compose does.

@@ -118,6 +118,8 @@ pub struct DataItemView {
     /// Whether it is the volume of one instance, whose name is that of its app and mount with a random suffix.
     pub anonymous: bool,
     pub awaits_restore: bool,
+    #[serde(default)]
+    pub has_backup: bool,
 }
 
 impl DataItemView {
@@ -130,6 +132,7 @@ impl DataItemView {
             project: None,
             anonymous: false,
             awaits_restore: false,
+            has_backup: false,
         }
     }
 

@@ -141,13 +141,11 @@ impl NodeVolumes {
             .find(|agent| agent.id.starts_with(node))
             .filter(|_| agents.iter().all(|agent| agent.name != node));
         let name = by_id.map_or(node, |agent| &agent.name);
-        for view in client
-            .data_items()
-            .await?
-            .items
-            .iter()
-            .filter(|view| view.item.path().is_some_and(|host| host.node == name))
-        {
+        // The paths may be on the other node with that name.
+        let is_unique = agents.iter().filter(|agent| agent.name == name).count() == 1;
+        let mut items = client.data_items().await?.items;
+        items.retain(|view| is_unique && view.item.path().is_some_and(|host| host.node == name));
+        for view in items {
             note!(
                 "the path {} leaves with the node. `bramble node replace` restores it on another",
                 view.item

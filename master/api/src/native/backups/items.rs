@@ -34,6 +34,7 @@ pub(crate) fn data_items(state: &State) -> DataItemList {
             project: state.project_of_item(&item).map(|group| group.to_string()),
             anonymous: volume.is_some_and(|volume| volume.instance_of.is_some()),
             awaits_restore: record.awaits_restore,
+            has_backup: record.saved_at().is_some(),
             item,
         }
     };
