@@ -61,11 +61,6 @@ def run(work: pathlib.Path) -> None:
         try:
             restore_in_browser(page, client)
             nodes.pop().cut_power()
-            # A master counts as reachable for longer than its agent.
-            until("the plan for the second replacement",
-                  lambda: client.attempt("node", "replace", "n4", nodes[1].name, stdin="",
-                                         seconds=backup.SECONDS_MAX).stderr,
-                  lambda messages: "Add --yes" in messages)
             replace_in_browser(page, nodes[1])
         finally:
             page.screenshot(path=work / "browser.png", full_page=True)

@@ -12,6 +12,7 @@ use bramble_protocol::native::{MasterView, RemovedNode, Token};
 use bramble_protocol::operations::{self as op, Operation};
 use http::{Method, StatusCode};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A master counts as reachable if it sent a message within this time.
 const REACHABLE_SECONDS: u64 = 5;
@@ -87,6 +88,15 @@ pub(super) fn unreachable_nodes(call: &RequestContext, ids: &[String]) -> Vec<St
         |id: &String| masters.iter().flatten().filter(|master| master.id == *id).any(is_responsive);
     let is_reachable = |id: &String| live.is_connected(&AgentId::new(id.as_str())) || responds(id);
     ids.iter().filter(|id| !is_reachable(id)).cloned().collect()
+}
+
+/// Whether a node is unreachable. A lost master counts as reachable for longer than its agent, so this waits that long.
+pub(super) async fn stays_silent(call: &RequestContext, id: &AgentId) -> bool {
+    let is_silent = || !unreachable_nodes(call, &[id.to_string()]).is_empty();
+    if !is_silent() {
+        tokio::time::sleep(Duration::from_secs(REACHABLE_SECONDS)).await;
+    }
+    is_silent()
 }
 
 /// `POST token/rotate`. Clients that may not see the token may not replace it either.

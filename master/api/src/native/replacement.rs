@@ -93,9 +93,8 @@ pub(crate) async fn replace_node(
     let (request, api): (ReplaceRequest, _) = (parse(call, body).await?, call.api());
     let Succession { old, old_id, new } =
         api.store.read(|state| succession(state, &op.agent, request.node.as_deref()))?;
-    if old_id
-        .as_ref()
-        .is_some_and(|id| members::unreachable_nodes(call, &[id.to_string()]).is_empty())
+    if let Some(id) = &old_id
+        && !members::stays_silent(call, id).await
     {
         return Err(still_running(&old));
     }
