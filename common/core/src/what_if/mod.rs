@@ -132,7 +132,7 @@ impl Judge<'_> {
                 .state
                 .assigned_app(instance)
                 .and_then(|app| taskenv::assignment(app, instance));
-            assignment.is_some_and(|assignment| assignment.spec.disconnect.needs_lease())
+            assignment.is_some_and(|assignment| assignment.spec.disconnect.stops_without_lease())
         };
         instance.task.as_ref().is_some_and(|task| task.agent_id == *self.lost)
             || (!self.has_quorum && needs_lease())

@@ -217,3 +217,11 @@ fn a_replica_is_no_remedy_for_a_pinned_app() {
     let predicted = loss(&deployed(&["a", "b", "c"], [db]), "a", &Holdings::default());
     assert_eq!(predicted.apps[&AppId::new("/db")].risk, Some(Risk::Pinned));
 }
+
+#[test]
+fn an_app_with_a_local_volume_continues_without_a_quorum() {
+    let cluster = deployed(&["a", "b"], [resident("/db", 1, 8)]);
+    let other = if host_of(&cluster, "/db") == "a" { "b" } else { "a" };
+    let predicted = loss(&cluster, other, &Holdings::default());
+    assert!(!predicted.has_quorum && predicted.apps.is_empty(), "{predicted:?}");
+}

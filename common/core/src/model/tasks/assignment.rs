@@ -219,6 +219,11 @@ impl DisconnectPolicy {
         self.leased || self.fenced
     }
 
+    /// Like [`Self::needs_lease`], once the agent has waived the lease of an irreplaceable task.
+    pub fn stops_without_lease(&self) -> bool {
+        (self.leased && !self.irreplaceable) || self.fenced
+    }
+
     /// Returns the task's deadline when its agent's lease expires at `until_ms`; 0 means no lease.
     pub fn deadline(&self, until_ms: u64) -> u64 {
         let extension_ms = if self.leased { self.lease_extension_ms } else { self.stop_after_ms };
