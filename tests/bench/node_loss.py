@@ -17,6 +17,7 @@ from volumes import running_on
 
 Rows = list[tuple[str, str, str]]
 NODES, APPS, SAMPLES, FAILURES = 10, 200, 15, 10
+LOAD_S = 5
 
 
 def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
@@ -117,6 +118,12 @@ def median_seconds(work: Callable[[], object]) -> float:
     return statistics.median(timed() for _ in range(SAMPLES))
 
 
+def repeat(work: Callable[[], object], seconds: float) -> None:
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        work()
+
+
 def what_if(binary: str, root: str, rows: Rows) -> None:
     with ExitStack() as stack:
         lab = Lab(binary, root, masters=3, agents=NODES - 3)
@@ -133,12 +140,15 @@ def what_if(binary: str, root: str, rows: Rows) -> None:
         def write() -> None:
             leader.call("PUT", "/v1/bramble/secrets/bench", {"value": str(time.time())})
 
-        alone, idle, busy = median_seconds(ask), median_seconds(write), []
-        with concurrent.futures.ThreadPoolExecutor() as pool:
-            asking = pool.submit(median_seconds, ask)
-            while not asking.done():
-                busy.append(median_seconds(write))
-            asking.result()
-        rows.append((f"what-if for {NODES} nodes with {APPS} apps", f"{alone:.3f} s", "<= 0.5 s"))
-        rows.append(("  a write meanwhile", f"{statistics.median(busy) * 1000:.1f} ms",
-                     f"otherwise {idle * 1000:.1f} ms"))
+        def write_during(command: Callable[[], object]) -> str:
+            times = []
+            with concurrent.futures.ThreadPoolExecutor() as pool:
+                repeating = pool.submit(repeat, command, LOAD_S)
+                while not repeating.done():
+                    times.append(median_seconds(write))
+                repeating.result()
+            return f"{statistics.median(times) * 1000:.1f} ms"
+
+        rows.append((f"what-if for {NODES} nodes with {APPS} apps", f"{median_seconds(ask):.3f} s", "<= 0.5 s"))
+        rows.append(("  a write meanwhile", write_during(ask), f"otherwise {median_seconds(write) * 1000:.1f} ms"))
+        rows.append(("  a write while `nodes` runs instead", write_during(lambda: leader.verb_output("nodes")), ""))

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 const NODES_MAX: usize = 100;
 /// The number of nodes whose reasons against an app are listed.
 const BLOCKERS_MAX: usize = 3;
+const BACKGROUND_NICE: i32 = 10;
 
 pub(crate) async fn what_if(call: &RequestContext, node: Option<&str>) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &losses(call, node).await?))
@@ -54,7 +55,18 @@ pub(crate) async fn losses(
         };
         nodes.into_iter().map(|(name, id)| loss_view(&facts, name, &id, date)).collect()
     };
-    tokio::task::spawn_blocking(predict).await.map_err(|_| ApiError::NoLeader)
+    in_background(predict).await.ok_or(ApiError::NoLeader)
+}
+
+/// Runs `work` at a low CPU priority. That applies to a thread, so it must not be one of the pool.
+async fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    let (sender, result) = tokio::sync::oneshot::channel();
+    let run = move || {
+        let _not_allowed = rustix::process::setpriority_process(None, BACKGROUND_NICE);
+        let _client_is_gone = sender.send(work());
+    };
+    std::thread::Builder::new().name("what-if".into()).spawn(run).ok()?;
+    result.await.ok()
 }
 
 /// Returns the names and IDs of one node or of all.
