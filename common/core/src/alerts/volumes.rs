@@ -2,7 +2,7 @@
 
 use super::{Alert, AlertKind as Kind, AlertSubject, degradation};
 use crate::model::{
-    AgentId, ReplicaState, SnapshotId, SnapshotKind, State, Time, VolumeFault, VolumeId,
+    AgentId, DataItem, ReplicaState, SnapshotId, SnapshotKind, State, Time, VolumeFault, VolumeId,
     VolumeRecord, VolumeReports,
 };
 use crate::volumes::{NO_COPY, failover_blocker, fault_of, orphans, report_of, substitutes};
@@ -114,10 +114,8 @@ impl VolumeFacts<'_> {
         let Self { state, reports, now, .. } = self;
         if volume.awaits_restore {
             let subject = AlertSubject::Volume(volume.name.clone());
-            let remedy = super::backups::restore_remedy(
-                state,
-                &crate::model::DataItem::Volume(volume.name.clone()),
-            );
+            let remedy =
+                super::backups::restore_remedy(state, &DataItem::Volume(volume.name.clone()));
             return Some(subject.alert(
                 Kind::VolumeUnavailable,
                 "it waits for its data from a backup",
@@ -151,7 +149,15 @@ impl VolumeFacts<'_> {
                 ),
             ),
             None => {
-                (format!("{cause}, and no connected node has a copy"), format!("repair {host}"))
+                let mut remedy = format!("repair {host}");
+                let is_saved =
+                    state.item_record(&DataItem::Volume(name.clone())).saved_at().is_some();
+                if is_saved && !state.is_reachable(owner) {
+                    remedy += &format!(
+                        ", or continue with its backup: `bramble node replace {host} NEW`"
+                    );
+                }
+                (format!("{cause}, and no connected node has a copy"), remedy)
             }
         };
         Some(AlertSubject::Volume(name.clone()).alert(Kind::VolumeUnavailable, what, remedy))

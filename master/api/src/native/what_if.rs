@@ -5,7 +5,7 @@ use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::transport::reply::{self, Reply};
 use bramble_core::autopilot::RaftRole;
-use bramble_core::model::{AppId, DataItem, NodeId, State, Time};
+use bramble_core::model::{AppId, DataItem, FAILOVER_VOTERS_MIN, NodeId, State, Time};
 use bramble_core::units::format_age;
 use bramble_core::what_if::{AppOutcome, BestCopy, Facts, Risk, loss_of};
 use bramble_protocol::native::{AppFate, AppLossView, CopyKind, DataLossView, NodeLossView};
@@ -105,7 +105,7 @@ fn loss_view(facts: &Facts<'_>, node: String, id: &NodeId, date: Time) -> NodeLo
         apps: loss
             .apps
             .iter()
-            .map(|(app, outcome)| app_view(state, (&node, remedy), app, outcome))
+            .map(|(app, outcome)| app_view(facts, (&node, remedy), app, outcome))
             .collect(),
         data: loss
             .data
@@ -117,12 +117,13 @@ fn loss_view(facts: &Facts<'_>, node: String, id: &NodeId, date: Time) -> NodeLo
 }
 
 fn app_view(
-    state: &State,
+    facts: &Facts<'_>,
     context: (&str, &str),
     app: &AppId,
     outcome: &AppOutcome,
 ) -> AppLossView {
-    let moves_to: Vec<String> = outcome.moves_to.iter().map(|id| state.agent_name(id)).collect();
+    let moves_to: Vec<String> =
+        outcome.moves_to.iter().map(|id| facts.state.agent_name(id)).collect();
     let (fate, summary) = match (outcome.running, moves_to.join(", "), outcome.delay_ms / 1000) {
         (0, ..) => (AppFate::Down, "stays down".into()),
         (count, nodes, _) if nodes.is_empty() => {
@@ -134,7 +135,7 @@ fn app_view(
         }
     };
     let (reason, remedy) =
-        outcome.risk.as_ref().map(|risk| describe(state, context, app, risk)).unzip();
+        outcome.risk.as_ref().map(|risk| describe(facts, context, app, risk)).unzip();
     let joint = if fate == AppFate::Moves { ", but" } else { ":" };
     let message = reason.map_or(summary.clone(), |reason| format!("{summary}{joint} {reason}"));
     AppLossView { app: app.to_string(), outcome: fate, moves_to, message, remedy }
@@ -142,20 +143,24 @@ fn app_view(
 
 /// Returns a risk and its remedy.
 fn describe(
-    state: &State,
+    Facts { state, voters, .. }: &Facts<'_>,
     (node, quorum_remedy): (&str, &str),
     app: &AppId,
     risk: &Risk,
 ) -> (String, String) {
+    let first =
+        if voters.len() < FAILOVER_VOTERS_MIN { "run at least three masters, then " } else { "" };
     match risk {
         Risk::NoQuorum => ("the masters have no quorum".into(), quorum_remedy.into()),
         Risk::SingleCopy { volume } => (
             format!("volume {volume} has no replica"),
-            format!("bramble volume update {volume} --size SIZE --copies 2 --failover auto"),
+            format!("{first}bramble volume update {volume} --size SIZE --copies 2 --failover auto"),
         ),
         Risk::ManualFailover { volume } => (
             format!("volume {volume} waits for `bramble volume failover`"),
-            format!("bramble volume update {volume} --failover auto && bramble restart {app}"),
+            format!(
+                "{first}bramble volume update {volume} --failover auto && bramble restart {app}"
+            ),
         ),
         Risk::FailoverBlocked { volume, obstacle } => (
             format!("volume {volume} cannot fail over, because {obstacle}"),
