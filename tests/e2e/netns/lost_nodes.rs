@@ -4,7 +4,7 @@ use crate::netns::cluster::{Cluster, hosts, sleep_app};
 use crate::scenarios::compose_files::project;
 use crate::scenarios::full_backup::text;
 use crate::scenarios::local_paths::compose;
-use crate::scenarios::volumes::sh;
+use crate::scenarios::volumes::{sh, snapshot_of_kind};
 use bramble_tests::{BusyboxImage, Node, e2e, eventually, require_btrfs, succeed, volume_app};
 use nix::sys::signal::Signal;
 
@@ -131,6 +131,57 @@ fn a_replica_catches_up_with_each_backup() {
             node.bramble(&["volume", "export", "db", "--snapshot", snapshot.as_str()?]).stdout;
         String::from_utf8_lossy(&archive).contains("saved\n").then_some(())
     });
+}
+
+#[e2e(seconds = 60, slots = 3)]
+fn a_replacement_prefers_a_backup_to_a_replica_that_missed_it() {
+    require_btrfs();
+    let mut cluster = Cluster::form(1, 2);
+    let [new, old, holder] = [0, 1, 2].map(|host| cluster.lab.node(host).name.clone());
+    let master = cluster.lab.node(0);
+    master.succeeds(&["node", "drain", &new]);
+    master.succeeds(&[
+        "volume",
+        "create",
+        "db",
+        "--size=16M",
+        "--copies=2",
+        "--interval=1s",
+        "--node",
+        &old,
+    ]);
+    let mut app = volume_app("db", "db", "exec sleep 1000");
+    app["constraints"] = serde_json::json!([["hostname", "IS", old]]);
+    cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
+    master.replicated("db");
+    write_and_replicate(master, ("db", "db"), "echo replicated > data/file");
+    let saved = master.root().join("saved");
+    let backup = ["backup", "create", "--all", text(&saved), "--unencrypted", "--keep", "1"];
+    master.succeeds(&backup);
+    eventually("a replica that is known to have the unchanged data", || {
+        master.succeeds(&["node", "what-if", &old]).contains("db has a replica").then_some(())
+    });
+
+    cluster.lab.power_off(2);
+    let master = cluster.lab.node(0);
+    master.shell("db", "echo saved > data/file");
+    master.succeeds(&backup);
+    cluster.lab.power_off(1);
+    cluster.lab.power_on(2);
+    let master = cluster.lab.node(0);
+    eventually("the loss, and the return of the replica", || {
+        let is_reachable =
+            |node| master.get(&format!("/v1/bramble/agents/{node}"))["reachable"] == true;
+        let snapshot = master.volume("db")["replicas"][0]["snapshot"].take();
+        (!is_reachable(&old) && is_reachable(&holder) && snapshot.is_string()).then_some(())
+    });
+    master.succeeds(&["node", "undrain", &new]);
+    assert!(master.fails(&["node", "replace", &old, &new]).contains("db returns to its backup"));
+    master.succeeds(&["node", "replace", &old, &new, "--yes"]);
+    assert_eq!(master.shell("db", "cat data/file"), "saved\n");
+    let id = &snapshot_of_kind(master, "db", "replaced");
+    let archive = master.bramble(&["volume", "export", "db", "--snapshot", id]).stdout;
+    assert!(String::from_utf8_lossy(&archive).contains("replicated\n"));
 }
 
 /// Runs a script while a host is off. `$1` is its data directory.

@@ -50,7 +50,7 @@ fn sample(node: &Node) -> (Vec<u8>, String) {
     )
 }
 
-pub(super) fn snapshot_of_kind(node: &Node, volume: &str, kind: &str) -> String {
+pub(crate) fn snapshot_of_kind(node: &Node, volume: &str, kind: &str) -> String {
     eventually(&format!("a {kind} snapshot"), || {
         let snapshots = node.volume(volume)["snapshots"].take();
         Some(

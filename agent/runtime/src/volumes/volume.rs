@@ -9,7 +9,7 @@ use bramble_core::model::{
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use tokio::sync::{Notify, RwLock, watch};
 use tokio::time::Instant;
 
@@ -44,6 +44,8 @@ pub(super) struct Volume {
     pub reapply: Notify,
     /// Makes the owner start a replication round before its interval has passed.
     pub early_round: Notify,
+    /// Makes the next round take a snapshot even if the data is unchanged.
+    pub needs_snapshot: AtomicBool,
     pub last_round: Mutex<Option<LastRound>>,
     /// When each replica last had the live data, by epoch and [`Primary::replicas`] entry. This outlasts
     /// a change of the assignment, which must not postpone the moment at which a replica is stale.
@@ -97,6 +99,7 @@ impl Volume {
             has_recorded_start: AtomicBool::default(),
             reapply: Notify::new(),
             early_round: Notify::new(),
+            needs_snapshot: AtomicBool::default(),
             last_round: Mutex::default(),
             current_at: Mutex::default(),
             pins: Mutex::default(),
@@ -227,11 +230,12 @@ impl Volume {
         let _ = self.assignment.subscribe().wait_for(has_ended).await;
     }
 
-    /// Returns a scheduled snapshot of the live data, and takes one only if the data has changed.
+    /// Returns a scheduled snapshot of the live data, and takes one only if the data has changed or has been backed up.
     pub async fn snapshot_if_changed(&self, epoch: u64) -> Result<Snapshot, VolumeError> {
         let _exclusive = self.snapshot_lock.lock().await;
         // Each epoch starts with a snapshot, which is newer than any that a previous owner kept.
-        if let Some(current) = self.store.current_snapshot().await?
+        if !self.needs_snapshot.swap(false, Ordering::Relaxed)
+            && let Some(current) = self.store.current_snapshot().await?
             && current.id.epoch == epoch
         {
             return Ok(current);

@@ -52,6 +52,9 @@ pub enum BackupChange {
         old: String,
         old_id: Option<AgentId>,
         new: AgentId,
+        /// The volumes that have failed over to a replica that is older than their backup. They wait for a restore.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        outdated: Vec<VolumeId>,
     },
 }
 

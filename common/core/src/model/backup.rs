@@ -140,6 +140,10 @@ impl State {
         self.backups.as_ref()?.settings.repository.node.as_ref()
     }
 
+    pub fn is_repository_damaged(&self) -> bool {
+        self.backups.as_ref().is_some_and(|backups| backups.verification.damage.is_some())
+    }
+
     /// Returns the names of the jobs that a full backup restores.
     pub fn lasting_jobs(&self) -> impl Iterator<Item = &JobName> {
         let jobs = self.jobs.iter().filter(|(_, record)| record.job.trigger != Trigger::Single);

@@ -46,8 +46,8 @@ pub(super) fn change(state: &mut State, change: &BackupChange) -> Result<Vec<Eve
             return Ok(instances::decommission(state, &state.instances_mounting(directory)));
         }
         BackupChange::Release(item) => release(state, item),
-        BackupChange::ReplaceNode { old, old_id, new } => {
-            return lost_node::replace(state, (old, old_id.as_ref()), new);
+        BackupChange::ReplaceNode { old, old_id, new, outdated } => {
+            return lost_node::replace(state, (old, old_id.as_ref()), new, outdated);
         }
     }
     Ok(Vec::new())

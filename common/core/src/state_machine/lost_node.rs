@@ -112,10 +112,21 @@ pub(super) fn await_volumes(state: &mut State, agent_id: &AgentId, awaited: Awai
     events
 }
 
+/// Keeps apps off a volume's outdated data. The restore turns that data into a snapshot.
+fn await_newer_data(state: &mut State, id: &VolumeId, lost_node: &str) -> Vec<Event> {
+    let Some(volume) = state.volumes.get_mut(id) else { return Vec::new() };
+    volume.awaits_restore = true;
+    let item = DataItem::Volume(volume.name.clone());
+    state.backup_items.entry(item).or_default().record_loss(lost_node);
+    let mounting = state.tasks_mounting(id).map(|(instance, _)| instance.id.clone());
+    instances::decommission(state, &Vec::from_iter(mounting))
+}
+
 pub(super) fn replace(
     state: &mut State,
     (old, old_id): (&str, Option<&AgentId>),
     new_id: &AgentId,
+    outdated: &[VolumeId],
 ) -> Result<Vec<Event>, Rejection> {
     let new = state
         .agents
@@ -130,6 +141,7 @@ pub(super) fn replace(
         }
         events.extend(await_volumes(state, old_id, Awaited::All));
         events.extend(volume_owners::leave_node(state, old_id));
+        events.extend(outdated.iter().flat_map(|id| await_newer_data(state, id, old)));
         if let Some(settings) = state.agent_settings.get(old_id).cloned() {
             state.agent_settings.entry(new_id.clone()).or_insert(settings);
         }

@@ -266,10 +266,21 @@ pub fn data_on(
                 })
             }
         };
-        let best = replica.unwrap_or_else(|| best_backup(state, &item, &node));
+        let backup = best_backup(state, &item, &node);
+        let best = replica.filter(|replica| !supersedes(state, &backup, replica)).unwrap_or(backup);
         Some((item, best))
     };
     state.all_data_items().into_iter().filter_map(copy).collect()
+}
+
+/// Each backup is followed by a snapshot, so a replica without a later one may lack what the backup has.
+fn supersedes(state: &State, backup: &BestCopy, replica: &BestCopy) -> bool {
+    match (backup, replica) {
+        (BestCopy::Backup { started_at, directory }, BestCopy::Replica { taken_at, .. }) => {
+            started_at > taken_at && (directory.is_some() || !state.is_repository_damaged())
+        }
+        _ => false,
+    }
 }
 
 pub fn best_backup(state: &State, item: &DataItem, lost_node: &str) -> BestCopy {

@@ -124,6 +124,7 @@ fn replace(cluster: &mut TestCluster, old: &str, new: &str) {
         old: old.into(),
         old_id,
         new,
+        outdated: Vec::new(),
     }));
     cluster.remove_node(old);
 }

@@ -8,9 +8,9 @@ use crate::error::ApiError;
 use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::{BackupChange, Command};
-use bramble_core::model::{Agent, AgentId, DataItem, HostDirectory, State};
+use bramble_core::model::{Agent, AgentId, DataItem, HostDirectory, State, VolumeId};
 use bramble_core::{level, what_if};
-use bramble_protocol::native::{DataItemView, NodeReplacement, ReplaceRequest};
+use bramble_protocol::native::{CopyKind, DataItemView, NodeReplacement, ReplaceRequest};
 use bramble_protocol::operations as op;
 use http::StatusCode;
 
@@ -84,6 +84,17 @@ fn awaited(state: &State, old: &str) -> Vec<DataItem> {
     awaited_views(state, old).map(|view| view.item).collect()
 }
 
+/// Returns the lost node's volumes that have a replica, but a newer backup.
+fn outdated_volumes(state: &State, lost: &AgentId, plan: &NodeReplacement) -> Vec<VolumeId> {
+    let saved = plan.data.iter().filter(|data| data.copy == CopyKind::Backup);
+    let volumes = saved.filter_map(|data| match &data.item {
+        DataItem::Volume(name) => state.volume_named(name),
+        DataItem::Path(_) => None,
+    });
+    let owned = volumes.filter(|(_, volume)| volume.node.as_ref() == Some(lost));
+    owned.filter(|(_, volume)| !volume.replicas.is_empty()).map(|(id, _)| id.clone()).collect()
+}
+
 pub(crate) async fn replace_node(
     call: &RequestContext,
     body: Body,
@@ -115,10 +126,12 @@ pub(crate) async fn replace_node(
     if op.dry_run {
         return Ok(reply::json(StatusCode::OK, &view));
     }
+    let mut outdated = Vec::new();
     if let Some(id) = &old_id {
+        outdated = api.store.read(|state| outdated_volumes(state, id, &view));
         volumes::take_from(call, id.as_str(), true).await?;
     }
-    let replace = BackupChange::ReplaceNode { old, old_id: old_id.clone(), new: new.id };
+    let replace = BackupChange::ReplaceNode { old, old_id: old_id.clone(), new: new.id, outdated };
     change::commit(call, Command::ChangeBackups(replace)).await?;
     if let Some(id) = &old_id {
         members::remove_node(call, id.as_str(), true).await?;

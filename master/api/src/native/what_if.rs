@@ -218,19 +218,11 @@ pub(super) fn data_view(state: &State, item: DataItem, best: BestCopy, date: Tim
     };
     match best {
         BestCopy::Replica { agent_id, taken_at } => {
-            let mut message = format!(
+            let message = format!(
                 "has a replica on {}, whose snapshot is {} old",
                 state.agent_name(&agent_id),
                 age(taken_at)
             );
-            if let Some(saved_at) = state.item_record(&item).saved_at().filter(|at| *at > taken_at)
-            {
-                message += &format!(
-                    ". If it has changed since, use its backup, which is {} old: `bramble restore {}`",
-                    age(saved_at),
-                    item.flag()
-                );
-            }
             view(CopyKind::Replica, Some(taken_at), message, None)
         }
         BestCopy::Backup { started_at, directory } => {
@@ -239,11 +231,7 @@ pub(super) fn data_view(state: &State, item: DataItem, best: BestCopy, date: Tim
                 directory.as_deref().unwrap_or("the repository"),
                 age(started_at)
             );
-            let is_damaged = directory.is_none()
-                && state
-                    .backups
-                    .as_ref()
-                    .is_some_and(|backups| backups.verification.damage.is_some());
+            let is_damaged = directory.is_none() && state.is_repository_damaged();
             let remedy = is_damaged
                 .then_some("repair the repository, which is damaged; see `bramble doctor`");
             DataLossView { directory, ..view(CopyKind::Backup, Some(started_at), message, remedy) }

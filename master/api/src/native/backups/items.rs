@@ -134,13 +134,18 @@ async fn restore_newest(
         return Ok(replace_path(&leader, &repository, copy, target.clone()).await?);
     }
     let copy = BackupItem { name: item.to_string(), ..copy.clone() };
-    replace_volume(call, &leader, &repository, &copy).await?;
-    let failure =
+    let outcome = || {
         leader.store.wait_for(Duration::MAX, |state| match state.volume_named(&copy.name) {
             Some((_, volume)) => volume.operation.is_none().then(|| volume.failure.clone()),
             None => Some(None),
-        });
-    failure
+        })
+    };
+    if wanted.awaits_restore {
+        // The volume may still be moving to the successor of its node.
+        outcome().await;
+    }
+    replace_volume(call, &leader, &repository, &copy).await?;
+    outcome()
         .await
         .flatten()
         .map_or(Ok(RestoredPath::default()), |failure| Err(ApiError::Volume(failure.message)))
