@@ -149,6 +149,8 @@ def what_if(binary: str, root: str, rows: Rows) -> None:
                 repeating.result()
             return f"{statistics.median(times) * 1000:.1f} ms"
 
-        rows.append((f"what-if for {NODES} nodes with {APPS} apps", f"{median_seconds(ask):.3f} s", "<= 0.5 s"))
-        rows.append(("  a write meanwhile", write_during(ask), f"otherwise {median_seconds(write) * 1000:.1f} ms"))
-        rows.append(("  a write while `nodes` runs instead", write_during(lambda: leader.verb_output("nodes")), ""))
+        alone, idle = median_seconds(ask), median_seconds(write)
+        rows.append((f"what-if for {NODES} nodes with {APPS} apps", f"{alone:.3f} s", "<= 0.5 s"))
+        rows.append(("  a write meanwhile", write_during(ask), f"otherwise {idle * 1000:.1f} ms"))
+        beside_listing = write_during(lambda: leader.verb_output("nodes"))
+        rows.append(("  a write while `nodes` runs instead", beside_listing, ""))
