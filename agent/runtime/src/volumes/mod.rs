@@ -457,6 +457,16 @@ impl Volumes {
             let reply = StreamReply::Failed(error.unwrap_or("the volume is being set up".into()));
             return unless_stalled(write_frame(send, &reply)).await;
         }
+        if matches!(request, VolumeRequest::Import | VolumeRequest::Lend { writable: true }) {
+            // After a move or a failover, the request may arrive before the new role.
+            let is_owner = applied.wait_for(|applied| {
+                applied
+                    .as_ref()
+                    .is_some_and(|applied| matches!(applied.role, VolumeRole::Primary(_)))
+            });
+            let _else_refused =
+                tokio::time::timeout(transfer::ASSIGNMENT_TIMEOUT, is_owner).await.is_ok();
+        }
         disk_bound::run(requests::serve(&volume, request, send, receive)).await
     }
 
