@@ -52,7 +52,7 @@ async fn an_agent_serves_survives_and_goes_down(fixture: &Fixture) -> Outcome {
     let mut session = leader.welcome().await?;
     load_image(fixture, &session).await?;
     let tasks = vec![
-        command_task("cmd.instance-1._app.1", "echo to be heard; echo $$; exec sleep 1000"),
+        command_task("cmd.instance-1._app.1", "echo to be heard; exec sleep 1000"),
         bridge_task("web.instance-2._app.1", 31_080),
     ];
     session.assign(None, tasks.clone()).await?;
