@@ -359,7 +359,7 @@ impl World {
     }
 
     /// Proposes a command on each master that considers itself the leader, without waiting.
-    fn propose(&self, command: Command) {
+    pub fn propose(&self, command: Command) {
         for (master, node) in self.masters.iter().zip(&self.nodes) {
             let leader = master.running().filter(|handles| handles.consensus.is_leader());
             if let (Some(leader), Some(runtime)) = (leader, &node.runtime) {

@@ -1,10 +1,12 @@
 //! The end of a run: asks what the loss of an agent would cost, destroys that agent, and compares.
 
 use super::{LIVENESS_TIMEOUT, Run};
+use crate::client::Kind;
 use crate::faults::{Fault, LONG_OUTAGE};
 use crate::planted::Planted;
 use crate::world::{AGENTS, MASTERS, World, node_id};
-use bramble_core::model::AppId;
+use bramble_core::command::{AppChange, Command};
+use bramble_core::model::{AppId, DeploymentId};
 use bramble_core::what_if::{Facts, loss_of};
 use std::collections::BTreeMap;
 
@@ -33,9 +35,27 @@ fn runs(world: &World, app: &AppId) -> bool {
 }
 
 impl Run {
+    /// A crash frees capacity that a replacement can take, which no prediction can know.
+    fn remove_crashing_apps(&mut self) -> Result<(), String> {
+        let leader = self.world.leader().ok_or("the leader is gone")?;
+        let ids = leader.store.read(|state| Vec::from_iter(state.apps.keys().cloned()));
+        let crashing = ids.into_iter().filter(|id| Kind::of(id.as_str()) == Some(Kind::Failing));
+        let changes = Vec::from_iter(crashing.map(AppChange::Remove));
+        if changes.is_empty() {
+            return Ok(());
+        }
+        self.world.propose(Command::ChangeApps {
+            deployment_id: DeploymentId::new("cleanup"),
+            changes,
+            force: true,
+        });
+        self.converge(self.world.now)
+    }
+
     pub(super) fn lose_node(&mut self, seed: u64) -> Result<(), String> {
         let node = MASTERS + (seed % AGENTS as u64) as usize;
         self.world.client.is_paused = true;
+        self.remove_crashing_apps()?;
         self.until(LIVENESS_TIMEOUT, "all agents make offers", |world| {
             world
                 .leader()
