@@ -126,6 +126,7 @@ impl Master {
         log.bootstraps = config.keys.bootstrap.is_some();
         let (consensus, store) = Consensus::open(log, peers.clone()).await?;
         store.configure(config.settings.clone());
+        peers.share_clock(store.clock());
         let propose: Arc<dyn Propose> = consensus.clone();
         if config.keys.bootstrap.is_some() {
             consensus.bootstrap().await?;

@@ -104,3 +104,5 @@ pub const PROJECTS: Feature = Feature(12);
 /// The state records which data has a backup, and apps wait for it after the loss of a node. Volumes and logs
 /// that went back in time are fenced.
 pub const NODE_LOSS: Feature = Feature(12);
+/// Cluster time catches up with the date by a command that keeps timers intact, and tokens expire by the date.
+pub const CORRECTED_DATES: Feature = Feature(12);

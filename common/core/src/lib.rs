@@ -14,6 +14,7 @@ mod cidr;
 pub mod command;
 pub mod condition;
 pub mod converge;
+pub mod date;
 pub mod deploy;
 pub mod disconnected;
 pub mod docker;

@@ -16,7 +16,7 @@ impl Api {
         let lost_logs = self.roster().into_iter().flat_map(|roster| roster.membership.lost_logs());
         let lost_logs: Vec<NodeId> = lost_logs.collect();
         let mut alerts = self.store.read(|state| {
-            let mut alerts = derived_alerts(state, &offers, self.store.now());
+            let mut alerts = derived_alerts(state, &offers, self.store.clock().moment());
             let members = lost_logs.iter().filter(|id| state.nodes.contains_key(*id));
             alerts.extend(members.map(|id| {
                 AlertSubject::node(state, &id.agent()).alert(
@@ -26,7 +26,7 @@ impl Api {
                 )
             }));
             alerts.extend(self.clone_alerts(state));
-            let (book, now) = (&self.leader_state.volumes, self.store.now());
+            let (book, now) = (&self.leader_state.volumes, self.store.date());
             alerts.extend(book.read(|reports| {
                 VolumeFacts { state, reports, voters: book.voters(), now }.alerts()
             }));

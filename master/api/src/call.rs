@@ -15,7 +15,6 @@ use crate::artifact_store::Artifacts;
 use axum::body::Body;
 use bramble_core::model::State;
 use bramble_master::masters::LeaderRoute;
-use bramble_master::store::Store;
 use bramble_protocol::settings::DEFAULT_NETWORK_NAME;
 use http::{HeaderMap, Method, Uri, header};
 use serde_json::Value;
@@ -156,7 +155,7 @@ impl RequestContext {
 
     /// Returns a copy of this request that is served from `state`.
     pub(crate) fn with_state(&self, state: State) -> RequestContext {
-        let store = Arc::new(Store::new(state));
+        let store = Arc::new(self.shared.api.store.with_state(state));
         RequestContext {
             api_override: Some(Api { store, ..self.shared.api.clone() }),
             ..self.clone()

@@ -132,7 +132,7 @@ fn process_metrics(out: &mut PrometheusText, call: &RequestContext) {
         "Resident memory of the bramble process.",
         memory,
     );
-    let now = call.shared.api.store.now().0 / 1000;
+    let now = call.shared.api.store.date().0 / 1000;
     let start = now.saturating_sub(call.shared.started.elapsed().as_secs());
     out.metric(
         "process_start_time_seconds",

@@ -123,7 +123,7 @@ impl Acme {
         let renew_cluster_certificates = async {
             loop {
                 self.dispatcher.recheck_certificates();
-                sleep(POLL_INTERVAL).await;
+                let _due = timeout(POLL_INTERVAL, self.store.clock().day_changed()).await;
             }
         };
         tokio::select! {
@@ -208,7 +208,10 @@ impl Acme {
                 Some((wait, ..)) => wait.min(POLL_INTERVAL),
                 None => POLL_INTERVAL,
             };
-            let _due = timeout(wait, changed).await;
+            tokio::select! {
+                _ = timeout(wait, changed) => {}
+                () = self.store.clock().day_changed() => {}
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 
 use crate::store::Store;
 use crate::vault::{Vault, VaultError};
+use bramble_core::date::DAY_MS;
 use bramble_core::model::State;
 use bramble_net::{HttpsCa, HttpsCaError, certified_key, web_server_by_host};
 use bramble_protocol::secret::Secret;
@@ -12,10 +13,6 @@ use rustls::ServerConfig;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use thiserror::Error;
-
-/// Days after which the certificate is replaced.
-const RENEW_DAYS: u64 = 300;
-const DAY_MS: u64 = 24 * 3600 * 1000;
 
 #[derive(Debug, Error)]
 pub enum HttpsError {
@@ -66,7 +63,7 @@ impl ApiTls {
     /// Returns the TLS configuration for a new connection, or `None` until the cluster has an HTTPS
     /// CA, which is created with the first user.
     pub fn config(&self) -> Option<Arc<ServerConfig>> {
-        let now = self.store.now().0;
+        let now = self.store.date().0;
         let (version, ca_secret, cluster_address) = self.store.read(|state| {
             let version = state.secrets.get(HTTPS_CA_SECRET)?.version;
             Some((version, self.vault.open(state, HTTPS_CA_SECRET), state.settings.cluster_address))
@@ -78,7 +75,8 @@ impl ApiTls {
                 self.store.read(|state| self.vault.open(state, &acme_certificate_secret(host)));
             Some((host.clone(), pem.ok()??))
         });
-        let cache_key = (version, names, now / DAY_MS / RENEW_DAYS, ordered.collect::<Vec<_>>());
+        // Each day has its own certificate, which also covers a correction of the date in either direction.
+        let cache_key = (version, names, now / DAY_MS, ordered.collect::<Vec<_>>());
         let mut cached = self.cached.lock();
         if let Some(cached) = cached.as_ref().filter(|cached| cached.cache_key == cache_key) {
             return Some(cached.config.clone());

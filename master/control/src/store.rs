@@ -95,6 +95,11 @@ impl Store {
         }
     }
 
+    /// Returns a store with another state, but this store's clock.
+    pub fn with_state(&self, state: State) -> Self {
+        Self { clock: self.clock.clone(), ..Self::new(state) }
+    }
+
     /// Reads the state. `reader` blocks writes, so it must return quickly.
     pub fn read<R>(&self, reader: impl FnOnce(&State) -> R) -> R {
         reader(&self.state.read())
@@ -106,7 +111,7 @@ impl Store {
         self.clock.now()
     }
 
-    /// Returns the calendar time for user-defined schedules: see [`ClusterClock::date`].
+    /// Returns the date, for schedules, tokens and certificates: see [`ClusterClock::date`].
     pub fn date(&self) -> Time {
         self.clock.date()
     }

@@ -2,7 +2,8 @@
 
 use crate::netns::cluster::{Cluster, hosts, sleep_app};
 use crate::netns::consistency::assert_consistent;
-use bramble_tests::e2e;
+use bramble_protocol::timestamp;
+use bramble_tests::{e2e, eventually};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Seconds that bramble adds to the wall clock.
@@ -40,7 +41,33 @@ fn clocks_decades_apart_form_elect_and_run() {
     cluster.wait_for_sleepers("77031", 5);
     let after = version(0);
     assert!(before.as_str() < after.as_str(), "{before} {after}");
-    // Cluster time still derives from the first node: no later leader used its own clock.
-    assert!(after.as_str() < Some("1971"), "{after}");
     assert_consistent(&cluster, clients);
+}
+
+#[e2e(slots = 3)]
+fn the_date_is_right_after_a_long_outage_although_the_old_leader_is_not() {
+    let stale = (-79 * 3600).to_string();
+    let all = hosts(3, 0).into_iter().map(|host| host.env(OFFSET, &stale));
+    let mut cluster = Cluster::form_with_hosts(all.collect(), 3);
+    let began = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
+    let old_leader = cluster.leader();
+    (0..3).for_each(|host| cluster.lab.kill(host));
+    let followers = [(old_leader + 1) % 3, (old_leader + 2) % 3];
+    followers.iter().for_each(|host| cluster.lab.node_mut(*host).set_env(OFFSET, "0"));
+    cluster.lab.start(followers);
+    cluster.lab.start([old_leader]);
+    cluster.wait_healthy();
+    let is_current =
+        |time: &serde_json::Value| timestamp::parse(time.as_str().unwrap()).unwrap().0 >= began;
+    eventually("the right date, and an alert for the old leader", || {
+        let status = cluster.try_get(old_leader, "/v1/bramble/status")?;
+        let alerts =
+            status["attention"].as_array()?.iter().filter(|alert| alert["kind"] == "clock");
+        (alerts.count() == 1 && is_current(&status["date"])).then_some(())
+    });
+    eventually("a version with that date", || {
+        cluster.write(&[0], "PUT", "/v2/apps/dated?force=true", &sleep_app("dated", "77032", 0));
+        cluster.write(&[0], "POST", "/v2/apps/dated/restart?force=true", "{}");
+        is_current(&cluster.try_get(0, "/v2/apps/dated")?["app"]["version"]).then_some(())
+    });
 }

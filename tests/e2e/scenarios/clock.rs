@@ -98,3 +98,28 @@ fn millis(version: &str) -> u64 {
     let seconds = ((day * 24 + hour) * 60 + part(14, 16)) * 60 + part(17, 19);
     seconds * 1000 + part(20, 23)
 }
+
+#[e2e]
+fn https_and_tokens_follow_the_date_in_both_directions() {
+    let mut node = Node::builder().prepare();
+    node.set_env(OFFSET, "0");
+    node.up();
+    let user = r#"{"password": "correct horse", "grant": {"/": "admin"}}"#;
+    node.api("PUT", "/v1/bramble/users/ann", Some(user)).expect(201);
+    let ca = node.root().join("ca.pem");
+    std::fs::write(&ca, node.succeeds(&["ca"])).unwrap();
+    let token = node.api("PUT", "/v1/bramble/users/ann/tokens/ci", Some(r#"{"days": 1}"#));
+    let token = token.expect(201).json()["token"].as_str().unwrap().to_string();
+    // The second offset leaves cluster time in the future.
+    for (offset_s, is_valid) in [(9 * YEAR_S, false), (YEAR_S / 2, false), (0, true)] {
+        node.stop(Signal::SIGKILL);
+        node.set_env(OFFSET, &offset_s.to_string());
+        node.up();
+        node.until_connected(&node.name, true);
+        let mut curl = node.inside("curl");
+        curl.args(["-sS", "--oauth2-bearer", &token, "--cacert"]).arg(&ca);
+        curl.args((offset_s != 0).then_some("--insecure"));
+        curl.arg("https://127.0.0.1:8080/v1/bramble/whoami");
+        assert_eq!(bramble_tests::succeed(curl).contains(r#""ann""#), is_valid, "{offset_s}");
+    }
+}

@@ -8,8 +8,8 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// 2026-01-01, the start of all wall clocks: seconds since 1970.
-const WALL_START_S: u64 = 1_767_225_600;
+/// 2027-01-01, the start of all wall clocks: seconds since 1970.
+pub const WALL_START_S: u64 = 1_798_761_600;
 /// Start of monotonic clocks, so that nothing underflows.
 const MONOTONIC_START_S: u64 = 1_000_000;
 

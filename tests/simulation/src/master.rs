@@ -10,6 +10,7 @@ use crate::volumes::{Operator, Storage};
 use bramble_core::command::Command;
 use bramble_core::level::LEVEL;
 use bramble_core::model::NodeId;
+use bramble_master::clock::{ClusterClock, WallClock};
 use bramble_master::consensus::simulated::{FakeDisk, register};
 use bramble_master::consensus::{
     Consensus, ConsensusConfig, Members, PeerError, PeerFuture, PeerLink, RaftRequest,
@@ -27,7 +28,7 @@ use bramble_protocol::codec;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::io::split;
 use tokio::sync::mpsc;
@@ -101,6 +102,7 @@ async fn send_heartbeats(port: Arc<Port>, masters: usize) {
 struct SimulatedPeerLink {
     port: Arc<Port>,
     masters: Arc<Vec<NodeId>>,
+    clock: OnceLock<Arc<ClusterClock>>,
 }
 
 impl PeerLink for SimulatedPeerLink {
@@ -108,10 +110,13 @@ impl PeerLink for SimulatedPeerLink {
         Box::pin(async move {
             let to = self.masters.iter().position(|id| id == peer);
             let to = to.ok_or_else(|| PeerError::NoLink(peer.clone()))?;
-            let body = codec::to_bytes(&request).expect("a request can be encoded");
+            let report = self.clock.get().map(|clock| clock.report());
+            let body = codec::to_bytes(&(request, report)).expect("a request can be encoded");
             let reply = self.port.request(to, body).await;
             let reply = reply.ok_or_else(|| PeerError::NoLink(peer.clone()))?;
-            Ok(codec::from_bytes(&reply).expect("a reply can be decoded"))
+            let (reply, report) = codec::from_bytes(&reply).expect("a reply can be decoded");
+            self.clock.get().inspect(|clock| clock.receive(peer, report));
+            Ok(reply)
         })
     }
 }
@@ -141,10 +146,19 @@ impl MasterNode {
         config.bootstraps = bootstraps;
         // The watermark would detect the planted loss of a vote before any invariant does.
         config.watermark = planted.is_none().then(|| self.dir.join("watermark"));
-        let link = Arc::new(SimulatedPeerLink { port: port.clone(), masters: masters.clone() });
+        // Whether the host's clock is synchronized must not affect a run.
+        let host_clock = WallClock::default();
+        config.wall = WallClock::new(move || host_clock.now());
+        let link = Arc::new(SimulatedPeerLink {
+            port: port.clone(),
+            masters: masters.clone(),
+            clock: OnceLock::new(),
+        });
         let apply = planted::apply(planted);
-        let (consensus, store) =
-            Consensus::open_applying(config, link, apply).await.expect("its own log is readable");
+        let (consensus, store) = Consensus::open_applying(config, link.clone(), apply)
+            .await
+            .expect("its own log is readable");
+        let clock = link.clock.get_or_init(|| store.clock().clone());
         if bootstraps {
             consensus.bootstrap().await.expect("bootstrapping an empty log succeeds");
         }
@@ -205,6 +219,7 @@ impl MasterNode {
                 Some(Packet::Request { from, id, body }) => {
                     tokio::spawn(handle_raft_request(
                         consensus.clone(),
+                        (clock.clone(), masters[from].clone()),
                         port.clone(),
                         from,
                         id,
@@ -232,14 +247,18 @@ impl MasterNode {
 /// Handles a Raft request from another master.
 async fn handle_raft_request(
     consensus: Arc<Consensus>,
+    (clock, sender): (Arc<ClusterClock>, NodeId),
     port: Arc<Port>,
     from: NodeIndex,
     id: u64,
     body: Vec<u8>,
 ) {
-    let request: RaftRequest = codec::from_bytes(&body).expect("a request can be decoded");
+    let (request, report) = codec::from_bytes(&body).expect("a request can be decoded");
+    if let Some(report) = report {
+        clock.receive(&sender, report);
+    }
     let reply = consensus.handle(request).await;
-    let body = codec::to_bytes(&reply).expect("a reply can be encoded");
+    let body = codec::to_bytes(&(reply, clock.report())).expect("a reply can be encoded");
     port.net.send(port.me, from, Packet::Reply { id, body });
 }
 

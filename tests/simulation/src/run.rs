@@ -1,5 +1,6 @@
 //! A single run: injects faults, then heals them and waits for the cluster to converge.
 
+mod dates;
 mod node_loss;
 mod reversion;
 mod slow_hardware;
@@ -41,6 +42,8 @@ enum Scenario {
     SlowHardware,
     Volumes,
     Reversion,
+    /// Outages of the whole site over many years, with wrong clocks.
+    Years,
 }
 
 impl Scenario {
@@ -48,6 +51,7 @@ impl Scenario {
         match (planted, seed % 10) {
             (Some(Planted::LongLease), _) | (None, 9) => Self::LongOutage,
             (None, 7) if seed % 20 == 7 => Self::Reversion,
+            (None, 5) if seed % 20 == 15 => Self::Years,
             (None, 3 | 8) => Self::SlowHardware,
             (None, 1 | 6) => Self::Volumes,
             (Some(planted), _) if planted.concerns_volumes() => Self::Volumes,
@@ -105,6 +109,7 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
             return run.revert_disk(&storage, fork_rng()).map(|()| run.outcome());
         }
         (_, Some(storage)) => run.operate_volumes(&storage, fork_rng())?,
+        (Scenario::Years, _) => run.pass_years(fork_rng())?,
         (Scenario::SlowHardware, _) => run.slow_down(fork_rng())?,
         _ => {
             let faults = Faults::new(fork_rng(), MASTERS, NODES);

@@ -43,6 +43,9 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
     if let Some(address) = &status.cluster_address {
         summary += &format!("address  {address}\n");
     }
+    if let Some(date) = &status.date {
+        summary += &format!("date     {date}\n");
+    }
     if let Some(masters) = masters {
         summary +=
             &format!("masters  {}\n", masters.iter().map(master).collect::<Vec<_>>().join(", "));

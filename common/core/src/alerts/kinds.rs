@@ -60,6 +60,9 @@ alert_kinds! {
     /// A master's Raft log is [damaged](../guides/backup-and-recovery.md#corrupt-storage), and the
     /// master is rejoining.
     LogDamaged: "log-damaged", Cluster, Short;
+    /// A master's clock is not set, or differs from the [cluster's date](../guides/operations.md#clocks) by more
+    /// than a minute.
+    Clock: "clock", Cluster, Long;
     /// No reachable node is on the network of the cluster address.
     ClusterAddress: "cluster-address", Cluster, Short;
     /// A node is unreachable.

@@ -17,7 +17,8 @@ pub use nodes::{host_alert, vitals_alerts};
 pub use volumes::VolumeFacts;
 pub use workloads::{awaited_data, degradation};
 
-use crate::model::{AgentId, App, AppId, JobName, NodeId, Offer, State, Time};
+use crate::date::Moment;
+use crate::model::{AgentId, App, AppId, JobName, NodeId, Offer, State};
 use crate::services::has_route_for;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -137,11 +138,11 @@ impl Alert {
 }
 
 /// Returns the alerts that follow from the state and the offers of the connected agents.
-pub fn derived_alerts(state: &State, offers: &[Offer], now: Time) -> Vec<Alert> {
+pub fn derived_alerts(state: &State, offers: &[Offer], now: Moment) -> Vec<Alert> {
     let mut alerts = nodes::alerts(state, offers);
-    alerts.extend(workloads::alerts(state, now));
-    alerts.extend(routes::alerts(state, now));
-    alerts.extend(backups::alert(state, now));
+    alerts.extend(workloads::alerts(state, now.cluster_time));
+    alerts.extend(routes::alerts(state, now.cluster_time));
+    alerts.extend(backups::alert(state, now.date));
     alerts.extend(backups::awaited_paths(state));
     alerts
 }

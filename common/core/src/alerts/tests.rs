@@ -112,9 +112,9 @@ fn nodes_and_apps_raise_alerts() {
         "/away app-degraded",
         "/sick app-unhealthy",
     ];
-    assert_eq!(lines(&derived_alerts(&state, &offers, Time(5_000))), expected);
+    assert_eq!(lines(&derived_alerts(&state, &offers, Time(5_000).into())), expected);
     expected.insert(5, "/big app-waits");
-    let mut alerts = derived_alerts(&state, &offers, Time(20_000));
+    let mut alerts = derived_alerts(&state, &offers, Time(20_000).into());
     assert_eq!(lines(&alerts), expected);
     alerts.retain(|alert| alert.subject.concerns(&state, &state.apps[&AppId::new("/away")].app));
     assert_eq!(

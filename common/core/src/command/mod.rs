@@ -214,6 +214,9 @@ pub enum Command {
     ReportRun { name: JobName, task_id: TaskId, report: RunReport },
     /// Stop an app that has scaled to zero, so that requests no longer start it.
     StayStopped { app_id: AppId },
+    /// Advance cluster time to the date. The skipped time counts toward no retention or time limit. Requires
+    /// [`crate::level::CORRECTED_DATES`].
+    SkipTime { to: Time },
     /// Replace the cluster settings. Requires [`crate::level::SETTINGS`], as does `RecordDropout`.
     PutSettings { settings: ClusterSettings },
     /// Record a network dropout: an agent was unreachable from every node, then reconnected without

@@ -4,6 +4,7 @@
 pub use crate::model::calendar::{ScheduleError, parse, period_ms};
 
 use crate::command::{Command, DueAction, DueRun};
+use crate::date::DAY_MS;
 use crate::model::{
     ACTIVE_RUNS_MAX, Goal, InstanceId, JobRecord, MissedRunPolicy, Owner, State, Time, Trigger,
 };
@@ -23,6 +24,9 @@ pub struct JobPass {
 /// A clock that steps back by less than this only delays the next start, so that nothing starts
 /// twice.
 const CLOCK_STEP_BACK_MAX_MS: u64 = 24 * 3_600_000;
+/// Missed starts are merged into one run if they exceed both limits, because that looks like a clock jump.
+const BACKLOG_AGE_MAX_MS: u64 = 7 * DAY_MS;
+const BACKLOG_RUNS_MAX: usize = 100;
 
 /// Returns everything that is due at `wall_time`, a wall-clock time that may jump in either
 /// direction; `now` is cluster time.
@@ -59,10 +63,9 @@ pub fn due(state: &State, wall_time: Time, now: Time) -> JobPass {
         pass.commands.push(Command::StartRuns { due: Vec::new(), at: wall_time });
     }
     pass.next = pass.next.map(|next| now.plus_ms(next.since_ms(wall_time)));
-    let (overdue_ids, next) = overdue(state, now);
-    pass.next = pass.next.into_iter().chain(next).min();
-    let chunks = overdue_ids.chunks(RUNS_PER_COMMAND_MAX);
-    pass.commands.extend(chunks.map(|ids| Command::StopRuns { ids: ids.to_vec(), overdue: true }));
+    let stops = overdue(state, now);
+    pass.next = pass.next.into_iter().chain(stops.next).min();
+    pass.commands.extend(stops.commands);
     pass
 }
 
@@ -81,7 +84,16 @@ fn due_run(state: &State, record: &JobRecord, at: Time, now: Time) -> Option<Due
     let job = &record.job;
     let Trigger::Schedule(schedule) = &job.trigger else { return None };
     let (active_runs, max_active) = (state.runs_of(&job.name), ACTIVE_RUNS_MAX as usize);
-    let (start, from) = match job.missed {
+    let is_flood = || {
+        let missed = std::iter::successors(Some(at), |previous| schedule.next_after(*previous));
+        now.since_ms(at) > BACKLOG_AGE_MAX_MS
+            && missed.take_while(|start| *start <= now).nth(BACKLOG_RUNS_MAX).is_some()
+    };
+    let policy = match job.missed {
+        MissedRunPolicy::All if is_flood() => MissedRunPolicy::Once,
+        policy => policy,
+    };
+    let (start, from) = match policy {
         MissedRunPolicy::Once => (active_runs.len() < max_active, now),
         MissedRunPolicy::Skip => {
             // Skipping this start must not skip a later start that is still on time.
@@ -102,8 +114,8 @@ fn due_run(state: &State, record: &JobRecord, at: Time, now: Time) -> Option<Due
     Some(DueRun { job: job.name.clone(), due: at, action, next })
 }
 
-/// Returns the runs that exceeded their time limit, and the next such deadline.
-fn overdue(state: &State, now: Time) -> (Vec<InstanceId>, Option<Time>) {
+/// The part of [`due`] that needs no date: it stops the runs that exceeded their time limit.
+pub fn overdue(state: &State, now: Time) -> JobPass {
     let (mut overdue_ids, mut next) = (Vec::new(), None::<Time>);
     for instance in
         state.instances.unsettled().filter(|run_instance| run_instance.goal == Goal::Running)
@@ -119,7 +131,8 @@ fn overdue(state: &State, now: Time) -> (Vec<InstanceId>, Option<Time>) {
             next = Some(next.map_or(until, |next| next.min(until)))
         }
     }
-    (overdue_ids, next)
+    let stop = |ids: &[InstanceId]| Command::StopRuns { ids: ids.to_vec(), overdue: true };
+    JobPass { commands: overdue_ids.chunks(RUNS_PER_COMMAND_MAX).map(stop).collect(), next }
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! API users, roles and permissions.
 
 use super::{AppId, GroupId, State, Time};
+use crate::date::{DAY_MS, Moment};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -57,8 +58,12 @@ pub fn is_login(name: &str, token: &UserToken) -> bool {
 }
 
 impl UserToken {
-    pub fn is_valid_at(&self, now: Time) -> bool {
-        self.expires_at.is_none_or(|expiry| expiry > now)
+    /// A token that a wrong clock has dated in the future would otherwise outlive its term, so cluster time
+    /// decides for it. It is invalid if cluster time never followed that clock.
+    pub fn is_valid_at(&self, now: Moment) -> bool {
+        let is_issued_by = |time: &Time| self.created_at <= time.plus_ms(DAY_MS);
+        let time = [now.date, now.cluster_time].into_iter().find(is_issued_by);
+        self.expires_at.is_none_or(|expiry| time.is_some_and(|time| expiry > time))
     }
 }
 
@@ -140,6 +145,19 @@ mod tests {
 
     fn permissions(all: &[(&str, Role)]) -> Permissions {
         all.iter().map(|(group, role)| (GroupId::new(*group), *role)).collect()
+    }
+
+    #[test]
+    fn a_token_expires_by_the_date_unless_it_is_from_the_future() {
+        let day = |days: u64| Time(days * DAY_MS);
+        let token =
+            UserToken { sha256: String::new(), created_at: day(100), expires_at: Some(day(110)) };
+        for (date, cluster_time, is_valid) in
+            [(105, 9000, true), (111, 101, false), (5, 105, true), (5, 111, false), (5, 5, false)]
+        {
+            let now = Moment { date: day(date), cluster_time: day(cluster_time) };
+            assert_eq!(token.is_valid_at(now), is_valid, "{date} {cluster_time}");
+        }
     }
 
     #[test]

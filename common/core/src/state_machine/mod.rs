@@ -35,6 +35,7 @@ mod scope;
 mod secrets;
 mod service_ports;
 mod status;
+mod time_skip;
 mod unreachable;
 mod users;
 mod volume_owners;
@@ -211,6 +212,10 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
             if state.agents.contains_key(agent_id) {
                 state.dropouts.insert(agent_id.clone(), state.now);
             }
+            Ok(Vec::new())
+        }
+        Command::SkipTime { to } => {
+            time_skip::skip_to(state, *to);
             Ok(Vec::new())
         }
         Command::StayStopped { app_id } => {

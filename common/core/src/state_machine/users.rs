@@ -16,6 +16,7 @@ pub(super) fn change(
 ) -> Result<Vec<Event>, Rejection> {
     let (now, full) = (state.now, state.users.len() >= USERS_MAX as usize);
     let has_logins = state.supports(level::LOGINS);
+    let has_dates = state.supports(level::CORRECTED_DATES);
     let unknown = || Rejection::UserUnknown(name.to_string());
     let user = match change {
         UserChange::Remove => {
@@ -39,7 +40,9 @@ pub(super) fn change(
         }
         UserChange::PutToken { name: token_name, token } => {
             let user = state.users.get_mut(name).ok_or_else(unknown)?;
-            user.tokens.retain(|_, token| token.is_valid_at(now));
+            // The new token has the date, of which cluster time may be far ahead.
+            let now = if has_dates { now.min(token.created_at) } else { now };
+            user.tokens.retain(|_, token| token.expires_at.is_none_or(|expiry| expiry > now));
             let login = has_logins && is_login(token_name, token);
             let same_kind = user.tokens.iter().filter(|(name, other)| {
                 *name != token_name && login == (has_logins && is_login(name, other))

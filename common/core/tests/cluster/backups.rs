@@ -180,7 +180,7 @@ fn a_backup_is_overdue_once_the_next_one_is_due() {
     });
     cluster.must(Command::ChangeBackups(BackupChange::Schedule { settings, date }));
     let is_overdue = |cluster: &TestCluster, ms| {
-        derived_alerts(&cluster.state, &[], date.plus_ms(ms))
+        derived_alerts(&cluster.state, &[], date.plus_ms(ms).into())
             .iter()
             .any(|alert| alert.kind == AlertKind::BackupOverdue)
     };

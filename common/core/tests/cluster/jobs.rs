@@ -322,7 +322,7 @@ fn agents_without_job_support_get_no_runs() {
     assert!(placement.refused[0].per_agent[0].1[0].describe().contains("does not support jobs"));
 
     let alerts_at = |now: u64| {
-        let mut alerts = derived_alerts(&cluster.state, &offers, Time(now));
+        let mut alerts = derived_alerts(&cluster.state, &offers, Time(now).into());
         alerts.retain(|alert| !matches!(alert.subject, AlertSubject::Node { .. }));
         alerts
     };
@@ -440,14 +440,16 @@ fn retries_run_sequentially_once_concurrency_is_disabled() {
 
 #[test]
 fn active_runs_are_bounded_with_many_overdue() {
-    for (missed, concurrent, max) in [
-        (MissedRunPolicy::Once, true, 1),
-        (MissedRunPolicy::All, false, 1),
-        (MissedRunPolicy::All, true, ACTIVE_RUNS_MAX),
+    for (missed, concurrent, hours, max) in [
+        (MissedRunPolicy::Once, true, 160, 1),
+        (MissedRunPolicy::All, false, 160, 1),
+        (MissedRunPolicy::All, true, 160, ACTIVE_RUNS_MAX),
+        // A jump of years starts no flood.
+        (MissedRunPolicy::All, true, 100_000, 1),
     ] {
         let mut cluster = new_cluster();
         put(&mut cluster, Job { missed, concurrent, ..hourly("a") }).expect("job is created");
-        cluster.clock += 100_000 * HOUR;
+        cluster.clock += hours * HOUR;
         run_job_loop(&mut cluster);
         assert_eq!(active(&cluster, "a"), max as usize, "{missed:?}");
         // The user stops catching up on missed runs.

@@ -406,3 +406,21 @@ fn raising_the_level_moves_location_retention_and_release_into_the_records() {
         assert_eq!((volumes(&cluster), retained(&cluster).len()), (&old - &released(&cluster), 0));
     }
 }
+
+#[test]
+fn skipped_time_does_not_count_toward_retention() {
+    let mut cluster = two_agents();
+    cluster.create(resident("/db", 1, 10));
+    cluster.finish();
+    let old = volumes(&cluster);
+    remove(&mut cluster);
+    cluster.finish();
+    let to = Time(cluster.clock + 500 * DATA_RETENTION_MS);
+    cluster.must(Command::SkipTime { to });
+    cluster.clock = to.0 + DATA_RETENTION_MS / 2;
+    cluster.settle();
+    assert_eq!(retained(&cluster), old);
+    cluster.clock = to.0 + DATA_RETENTION_MS;
+    cluster.settle();
+    assert!(retained(&cluster).is_empty());
+}

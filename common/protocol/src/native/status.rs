@@ -26,6 +26,9 @@ pub struct Status {
     /// The floating cluster address, if one is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_address: Option<String>,
+    /// The date that schedules, tokens and certificates follow, from 0.4.0 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub date: Option<String>,
     pub uptime_seconds: u64,
     pub agents: Vec<AgentView>,
     pub apps: u64,

@@ -65,7 +65,7 @@ pub(super) fn info(call: &RequestContext) -> Reply {
             "NCPU": total.cpus_milli.div_ceil(1000), "MemTotal": total.mem_bytes,
             "Containers": statuses.len(), "ContainersRunning": running, "ContainersPaused": 0,
             "ContainersStopped": statuses.len() - running, "Swarm": {"LocalNodeState": "inactive"},
-            "SystemTime": call.api().store.now().to_timestamp(),
+            "SystemTime": call.api().store.date().to_timestamp(),
         })
     });
     reply::json(StatusCode::OK, &info)

@@ -6,6 +6,7 @@ use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use bramble_core::date::Moment;
 use bramble_core::model::{State, Time};
 use bramble_master::store::Store;
 use bramble_protocol::secret::Secret;
@@ -52,6 +53,8 @@ struct CacheEntry {
     /// The user's creation time and number of changes since.
     version: (Time, u64),
     until: Instant,
+    /// The date at which the token expires.
+    expires_at: Option<Time>,
 }
 
 impl Default for Passwords {
@@ -74,8 +77,11 @@ impl Passwords {
     pub fn cached_user(&self, store: &Store, credentials: &Credentials) -> Option<String> {
         let key = self.key(credentials);
         let cache = self.cache.lock();
-        let CacheEntry { user, version, .. } =
+        let CacheEntry { user, version, expires_at, .. } =
             cache.get(&key).filter(|entry| entry.until > Instant::now())?;
+        if expires_at.is_some_and(|expiry| expiry <= store.date()) {
+            return None;
+        }
         let is_same =
             |state: &State| state.users.get(user).is_some_and(|u| u.revision() == *version);
         store.read(is_same).then(|| user.clone())
@@ -83,15 +89,16 @@ impl Passwords {
 
     /// Verifies credentials, caches them if they are valid, and returns their user.
     pub async fn check(&self, store: &Store, credentials: &Credentials) -> Option<String> {
-        let (user, version, remaining_ms) = self.find(store, credentials).await?;
+        let (user, version, expires_at) = self.find(store, credentials).await?;
         let mut cache = self.cache.lock();
         if cache.len() >= CACHE_ENTRIES_MAX {
             cache.clear();
         }
-        let ttl = remaining_ms
-            .map_or(CACHE_TTL, |remaining_ms| CACHE_TTL.min(Duration::from_millis(remaining_ms)));
-        let until = Instant::now() + ttl;
-        cache.insert(self.key(credentials), CacheEntry { user: user.clone(), version, until });
+        let until = Instant::now() + CACHE_TTL;
+        cache.insert(
+            self.key(credentials),
+            CacheEntry { user: user.clone(), version, until, expires_at },
+        );
         Some(user)
     }
 
@@ -104,14 +111,13 @@ impl Passwords {
         hash.chain_update(secret.expose()).finalize().into()
     }
 
-    /// Returns the user, the user's version, and the remaining validity of the credentials in
-    /// milliseconds.
+    /// Returns the user, the user's version, and the date at which the credentials expire.
     async fn find(
         &self,
         store: &Store,
         credentials: &Credentials,
-    ) -> Option<(String, (Time, u64), Option<u64>)> {
-        let now = store.now();
+    ) -> Option<(String, (Time, u64), Option<Time>)> {
+        let now = store.clock().moment();
         let (name, password) = match credentials {
             Credentials::Token(token) => {
                 return store.read(|state| user_for_token(state, None, token, now));
@@ -136,7 +142,7 @@ impl Passwords {
 
 /// Returns whether a token belongs to this user.
 pub(super) fn token_belongs_to(store: &Store, token: &Secret, name: &str) -> bool {
-    let now = store.now();
+    let now = store.clock().moment();
     store.read(|state| user_for_token(state, Some(name), token, now)).is_some()
 }
 
@@ -144,16 +150,15 @@ fn user_for_token(
     state: &State,
     name: Option<&str>,
     token: &Secret,
-    now: Time,
-) -> Option<(String, (Time, u64), Option<u64>)> {
+    now: Moment,
+) -> Option<(String, (Time, u64), Option<Time>)> {
     let hash = token_hash(token);
     let mut users =
         state.users.iter().filter(|(candidate, _)| name.is_none_or(|name| name == *candidate));
     users.find_map(|(user_name, user)| {
         let mut tokens = user.tokens.values();
         let token = tokens.find(|token| token.sha256 == hash && token.is_valid_at(now))?;
-        let remaining_ms = token.expires_at.map(|expiry| expiry.since_ms(now));
-        Some((user_name.clone(), user.revision(), remaining_ms))
+        Some((user_name.clone(), user.revision(), token.expires_at))
     })
 }
 

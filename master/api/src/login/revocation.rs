@@ -6,7 +6,8 @@ use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::transport::reply::Reply;
 use axum::body::{Body, HttpBody};
-use bramble_core::model::{Permissions, State, Time, role_at};
+use bramble_core::date::Moment;
+use bramble_core::model::{Permissions, State, role_at};
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use std::pin::Pin;
@@ -79,7 +80,7 @@ pub(crate) fn watch(call: &RequestContext) {
 async fn is_granted(call: &RequestContext, login: &Login, credential: &CredentialHash) -> bool {
     let api = &call.shared.api;
     if api.is_master() {
-        let now = api.store.now();
+        let now = api.store.clock().moment();
         return api.store.read(|state| credential.holds(state, login, now));
     }
     match verify_on_master(call).await {
@@ -107,7 +108,7 @@ impl CredentialHash {
         }
     }
 
-    fn holds(&self, state: &State, login: &Login, now: Time) -> bool {
+    fn holds(&self, state: &State, login: &Login, now: Moment) -> bool {
         let Some(user) = state.users.get(&login.name) else { return false };
         let valid = match self {
             CredentialHash::Password(hash) => user.password == *hash,

@@ -23,6 +23,7 @@ pub(crate) async fn status(call: &RequestContext) -> Result<Reply, ApiError> {
         leader: elected.then(|| shared.address()),
         elected,
         cluster_address: state.settings.cluster_address.map(|ip| ip.to_string()),
+        date: Some(call.api().store.date().to_timestamp()),
         uptime_seconds: shared.started.elapsed().as_secs(),
         agents: super::agents::views(state, &live),
         apps: state.only_apps().count() as u64,

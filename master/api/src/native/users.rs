@@ -8,6 +8,7 @@ use crate::transport::body;
 use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::{Command, UserChange};
+use bramble_core::date::Moment;
 use bramble_core::level;
 use bramble_core::model::{
     GroupId, Permissions, Role, State, Time, User, UserToken, is_login, is_user_name,
@@ -139,7 +140,7 @@ pub(crate) async fn put_token(
         );
         return Err(ApiError::Argument(text));
     }
-    let created_at = call.api().store.now();
+    let created_at = call.api().store.date();
     let expires_at = days.map(|days| Time(created_at.0 + u64::from(days) * DAY_MS));
     let expires_at = authentication_of(call, current_password).await?.limit(expires_at);
     let token = login::new_token();
@@ -224,7 +225,7 @@ async fn require_password(call: &RequestContext, password: Option<String>) -> Re
 }
 
 /// Returns whether a change would leave no administrator who can log in.
-fn removes_last_admin(state: &State, name: &str, change: &UserChange, now: Time) -> bool {
+fn removes_last_admin(state: &State, name: &str, change: &UserChange, now: Moment) -> bool {
     let is_admin = |user: &User| {
         user.permissions.get(&GroupId::root()) == Some(&Role::Admin)
             && (user.password.is_some()
@@ -259,7 +260,7 @@ async fn commit(call: &RequestContext, name: &str, change: UserChange) -> Result
     }
     // Two administrators must not remove each other at the same time.
     let _editing = call.shared.logins.editing.lock().await;
-    let (store, now) = (&call.api().store, call.api().store.now());
+    let (store, now) = (&call.api().store, call.api().store.clock().moment());
     if call.principal.user().is_some()
         && store.read(|state| removes_last_admin(state, name, &change, now))
     {

@@ -148,7 +148,7 @@ pub(crate) async fn log_in(call: &RequestContext, body: Body) -> Result<Reply, A
             Ok(login) => login,
             Err(error) => return reject(call, next, field("user"), error),
         };
-    let (token, created_at) = (login::new_token(), call.api().store.now());
+    let (token, created_at) = (login::new_token(), call.api().store.date());
     let sha256 = login::token_hash(&token);
     let expires_at = authentication.limit(Some(Time(created_at.0 + LOGIN_DAYS * DAY_MS)));
     let change = UserChange::PutToken {

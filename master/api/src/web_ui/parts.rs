@@ -127,7 +127,7 @@ fn span(call: &RequestContext) -> Span {
 }
 
 fn charts(call: &RequestContext, of: UsageOf<'_>, steps: &[UsageStep]) -> Reply {
-    let now_s = call.shared.api.store.now().0 / 1000;
+    let now_s = call.shared.api.store.date().0 / 1000;
     page(StatusCode::OK, parts::usage(language(&call.headers), of, span(call), steps, now_s))
 }
 

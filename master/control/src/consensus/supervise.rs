@@ -8,6 +8,7 @@ use super::engine::Voter;
 use super::snapshot::Snapshots;
 use super::types::{LogId, Metrics, RaftId, Vote};
 use bramble_core::command::DiskPriority;
+use bramble_core::level;
 use bramble_core::model::NodeId;
 use openraft::ServerState;
 use openraft::error::Fatal;
@@ -68,7 +69,7 @@ impl Supervisor {
             let leadership = loop_state.leadership(&current, vote, suspended_vote);
             // Set the clock first, because other modules may use its time as soon as they see that
             // this master is the leader.
-            self.set_clock(&current, &leadership);
+            self.set_clock(&leadership);
             if leadership.leader.is_some()
                 && loop_state
                     .led_term
@@ -94,17 +95,14 @@ impl Supervisor {
         }
     }
 
-    /// Makes the cluster clock use this master's time or follow the leader's. Raft's leader state
-    /// alone is not enough: a former leader briefly reports it after a restart, even if another
-    /// master is the leader now.
-    fn set_clock(&self, metrics: &Metrics, latest: &Leadership) {
+    fn set_clock(&self, latest: &Leadership) {
         let previous = self.leadership.borrow().clone();
+        let store = &self.voter.store;
         if latest.is_leader && !(previous.is_leader && previous.term == latest.term) {
-            self.voter.store.clock().become_leader();
-        } else if metrics.state != ServerState::Leader
-            && metrics.current_leader.is_some_and(|leader| leader != metrics.id)
-        {
-            self.voter.store.clock().follow(self.voter.store.read(|state| state.now));
+            let can_skip = store.read(|state| state.supports(level::CORRECTED_DATES));
+            store.clock().become_leader(can_skip);
+        } else if previous.is_leader && !latest.is_leader {
+            store.clock().step_down();
         }
     }
 

@@ -2,6 +2,7 @@
 //! `core::jobs`.
 
 use super::{Control, RETRY_MS, sleep_or_never};
+use bramble_core::date::EARLIEST_DATE;
 use bramble_core::jobs;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -20,9 +21,16 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         }
         changes.mark_unchanged();
         let (date, now) = (control.store.date(), control.store.now());
-        let pass = control
-            .store
-            .read(|state| (!state.jobs.is_empty()).then(|| jobs::due(state, date, now)));
+        let pass = control.store.read(|state| {
+            let pass = || {
+                if date < EARLIEST_DATE {
+                    jobs::overdue(state, now)
+                } else {
+                    jobs::due(state, date, now)
+                }
+            };
+            (!state.jobs.is_empty()).then(pass)
+        });
         let pause = match pass {
             None => None,
             Some(pass) => {

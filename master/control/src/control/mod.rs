@@ -5,6 +5,7 @@
 mod autopilot;
 mod autoscale;
 mod backups;
+mod clocks;
 mod deployer;
 mod frameworks;
 mod image_updates;
@@ -64,6 +65,7 @@ const RETRY_MS: u64 = 500;
 /// Runs all control loops until `stop` is cancelled.
 pub async fn run(control: Control, stop: CancellationToken) {
     tokio::join!(
+        clocks::run(&control, &stop),
         deployer::run(&control, &stop),
         scheduler::run(&control, &stop),
         autopilot::run(&control, &stop),

@@ -70,7 +70,7 @@ impl PeerServer {
             tokio::spawn(async move {
                 let frame = read_frame::<RequestEnvelope<PeerRequest>>(&mut receive).await;
                 bramble_net::consume_end(&mut receive);
-                let RequestEnvelope { incarnation, request } = match frame {
+                let RequestEnvelope { incarnation, request, clock } = match frame {
                     Ok(Some(frame)) => frame,
                     Err(FrameError::Codec(error)) => {
                         return server.log_decode_error(&peer, &error);
@@ -82,9 +82,17 @@ impl PeerServer {
                     CloseReason::Cloned.close(&connection);
                     return;
                 }
+                if let Some(report) = clock.filter(|_| server.role(&peer).is_some()) {
+                    server.store.clock().receive(&peer, report);
+                }
                 let reply = server.reply(&peer, request).await;
-                let response =
-                    ResponseEnvelope { incarnation: server.incarnation, level: LEVEL, reply };
+                let clock = Some(server.store.clock().report());
+                let response = ResponseEnvelope {
+                    incarnation: server.incarnation,
+                    level: LEVEL,
+                    reply,
+                    clock,
+                };
                 // The write fails if the peer has disconnected.
                 if write_frame(&mut send, &response).await.is_ok() {
                     let _ = send.finish();

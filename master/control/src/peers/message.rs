@@ -1,5 +1,6 @@
 //! Messages between masters on Raft links. Each stream carries one request and one response.
 
+use crate::clock::ClockReport;
 use crate::consensus::{RaftReply, RaftRequest};
 use bramble_core::model::{NodeId, Sealed};
 use bramble_net::{Admitted, Candidate, Refusal};
@@ -46,6 +47,8 @@ pub struct RequestEnvelope<R> {
     #[serde(rename = "life")]
     pub incarnation: u64,
     pub request: R,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock: Option<ClockReport>,
 }
 
 /// A response with the responder's incarnation number.
@@ -57,6 +60,8 @@ pub struct ResponseEnvelope {
     #[serde(default)]
     pub level: u32,
     pub reply: PeerReply,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock: Option<ClockReport>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -12,6 +12,7 @@ pub use message::{PeerReply, PeerRequest};
 use message::{RequestEnvelope, ResponseEnvelope};
 
 use crate::callers::Callers;
+use crate::clock::ClusterClock;
 use crate::consensus::{PeerError, PeerFuture, PeerLink, RaftReply, RaftRequest};
 use crate::peer_contacts::PeerContacts;
 use crate::store::Store;
@@ -19,7 +20,7 @@ use bramble_core::model::{NodeId, NodeRole};
 use bramble_net::{Alpn, CloseReason, LinkError, Links};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -30,11 +31,24 @@ pub struct Peers {
     callers: Arc<Callers>,
     /// When each master last responded, and its feature level.
     last_responses: Mutex<BTreeMap<NodeId, (Instant, u32)>>,
+    /// Set once the log is open.
+    clock: OnceLock<Arc<ClusterClock>>,
 }
 
 impl Peers {
     pub fn new(local_id: NodeId, links: Arc<Links>, callers: Arc<Callers>) -> Self {
-        Self { node_id: local_id, links, callers, last_responses: Mutex::default() }
+        Self {
+            node_id: local_id,
+            links,
+            callers,
+            last_responses: Mutex::default(),
+            clock: OnceLock::new(),
+        }
+    }
+
+    /// Exchanges this clock's readings with other masters.
+    pub fn share_clock(&self, clock: &Arc<ClusterClock>) {
+        self.clock.get_or_init(|| clock.clone());
     }
 
     /// Returns the masters that responded within `window`.
@@ -66,20 +80,25 @@ impl Peers {
         node: &NodeId,
         request: &PeerRequest,
     ) -> Result<PeerReply, LinkError> {
+        let clock = self.clock.get().map(|clock| clock.report());
         let envelope =
-            RequestEnvelope { incarnation: self.links.endpoint().incarnation(), request };
+            RequestEnvelope { incarnation: self.links.endpoint().incarnation(), request, clock };
         let response = self.links.call::<_, ResponseEnvelope>(node, Alpn::Raft, &envelope).await;
-        let ResponseEnvelope { incarnation, level, reply } = response.inspect_err(|error| {
-            if let LinkError::CloseReason { dismissal: rejection, .. } = error {
-                self.links.endpoint().set_dismissal(Some(*rejection));
-            }
-        })?;
+        let ResponseEnvelope { incarnation, level, reply, clock } =
+            response.inspect_err(|error| {
+                if let LinkError::CloseReason { dismissal: rejection, .. } = error {
+                    self.links.endpoint().set_dismissal(Some(*rejection));
+                }
+            })?;
         let link = self.links.get_or_connect(node, Alpn::Raft).await?;
         if !self.callers.accept_incarnation(node, incarnation, &link).await {
             let rejection = CloseReason::Cloned;
             rejection.close(&link);
             let reason = "a second host with the same node key responded".to_string();
             return Err(LinkError::Unreachable { node: node.clone(), reason });
+        }
+        if let Some((own, report)) = self.clock.get().zip(clock) {
+            own.receive(node, report);
         }
         let mut responses = self.last_responses.lock();
         responses.insert(node.clone(), (Instant::now(), level));

@@ -204,7 +204,7 @@ impl Sample {
         let query = pairs.map(|(key, value)| (key.into(), value.into())).collect();
         let permissions = Permissions::from([(GroupId::new(group), role)]);
         let state = self.state.filtered_for(&permissions);
-        let mut alerts = derived_alerts(&state, &[], NOW);
+        let mut alerts = derived_alerts(&state, &[], NOW.into());
         alerts.retain(|alert| alert.kind != AlertKind::NodeDisconnected);
         let snapshot = ClusterSnapshot {
             alerts: &alerts,

@@ -221,7 +221,7 @@ pub(crate) fn recorded(
     call: &RequestContext,
     only: Option<&VolumeId>,
 ) -> BTreeMap<Key, VolumeView> {
-    let (book, now) = (&call.api().leader_state.volumes, call.api().store.now());
+    let (book, now) = (&call.api().leader_state.volumes, call.api().store.date());
     call.api().store.read(|state| {
         let (mut views, mut users) = (reserved_volumes(state), state.apps_by_volume());
         let bound = only.map_or(Bound::Unbounded, Bound::Included);
