@@ -73,6 +73,9 @@ struct SettingsArgs {
     /// Use this DNS server (repeatable)
     #[arg(long, value_name = "ADDRESS")]
     dns: Vec<String>,
+    /// Use this NTP server (repeatable)
+    #[arg(long, value_name = "HOST")]
+    ntp: Vec<String>,
     /// Allow root login with the SSH public keys in this file (repeatable)
     #[arg(long, value_name = "FILE")]
     ssh_key: Vec<PathBuf>,
@@ -367,6 +370,7 @@ impl SettingsArgs {
             address: self.address,
             gateway: self.gateway,
             dns: self.dns,
+            ntp: self.ntp,
             ssh_keys,
             ca_certificates,
             bramble,

@@ -21,6 +21,7 @@ pub struct Settings {
     pub address: Option<String>,
     pub gateway: Option<String>,
     pub dns: Vec<String>,
+    pub ntp: Vec<String>,
     pub ssh_keys: Vec<String>,
     /// CA certificates in PEM format.
     pub ca_certificates: Vec<String>,
@@ -65,7 +66,8 @@ impl Settings {
             &self.gateway,
         ];
         let lists_empty =
-            [&self.dns, &self.ssh_keys, &self.ca_certificates, &self.unset].map(Vec::is_empty);
+            [&self.dns, &self.ntp, &self.ssh_keys, &self.ca_certificates, &self.unset]
+                .map(Vec::is_empty);
         let pairs = self.attributes.is_empty() && self.bramble.is_empty();
         texts.iter().all(|text| text.is_none()) && lists_empty.iter().all(|empty| *empty) && pairs
     }
@@ -119,7 +121,7 @@ impl Settings {
         ];
         section(&mut file, "wifi", &wifi, &[])?;
         let network = [("address", &self.address), ("gateway", &self.gateway)];
-        section(&mut file, "network", &network, &[("dns", &self.dns)])?;
+        section(&mut file, "network", &network, &[("dns", &self.dns), ("ntp", &self.ntp)])?;
         section(&mut file, "ssh", &[], &[("keys", &self.ssh_keys)])?;
         section(&mut file, "tls", &[], &[("ca", &self.ca_certificates)])?;
         for (key, text) in &self.bramble {
@@ -277,6 +279,7 @@ mod tests {
             address: some("10.0.0.5/24"),
             gateway: some("10.0.0.1"),
             dns: vec!["10.0.0.1".into()],
+            ntp: vec!["ntp.lan".into()],
             ssh_keys: vec!["ssh-ed25519 AAAA me@pc".into()],
             ca_certificates: vec![
                 "-----BEGIN CERTIFICATE-----\nMIIAAgAA\n-----END CERTIFICATE-----\n".into(),

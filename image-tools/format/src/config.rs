@@ -36,7 +36,7 @@ pub const KEYS: [&str; 11] = [
 const API_PORT: u16 = 8080;
 
 const WIFI: [&str; 3] = ["ssid", "password", "country"];
-const NETWORK: [&str; 4] = ["interface", "address", "gateway", "dns"];
+const NETWORK: [&str; 5] = ["interface", "address", "gateway", "dns", "ntp"];
 const SSH: [&str; 1] = ["keys"];
 const TLS: [&str; 1] = ["ca"];
 
@@ -122,6 +122,8 @@ pub struct Network {
     pub address: Option<(Ipv4Addr, u8)>,
     pub gateway: Option<Ipv4Addr>,
     pub dns: Vec<IpAddr>,
+    /// Names or addresses of time servers, which replace the default ones.
+    pub ntp: Vec<String>,
 }
 
 /// A value in `[bramble]`.
@@ -339,6 +341,7 @@ impl Network {
             "address" => self.address = reader.text(value, check::address),
             "gateway" => self.gateway = reader.text(value, check::gateway),
             "dns" => self.dns = reader.list(value, check::resolver),
+            "ntp" => self.ntp = reader.list(value, check::time_server),
             _ => reader.unknown(value, &NETWORK),
         }
     }

@@ -1,5 +1,5 @@
-//! Sets the system clock by SNTP, for TLS certificate validation and log timestamps. The cluster
-//! does not depend on it, so the boot does not wait for it.
+//! Sets the system clock by SNTP, for schedules, TLS certificates and log timestamps. A node runs
+//! without it, so the boot does not wait for it.
 
 use super::console::log;
 use super::identity::{state_dir, write_durably};
@@ -37,14 +37,16 @@ pub fn restore() {
     }
 }
 
-/// Synchronizes the clock periodically on a background thread.
-pub fn start_sync() {
+/// Synchronizes the clock periodically on a background thread. `servers` replace the default ones.
+pub fn start_sync(servers: Vec<String>) {
     let mut last_saved: Option<Instant> = None;
     let mut retry = RETRY_MIN;
     let run = move || loop {
-        let pause = match measure_offset() {
+        let pause = match measure_offset(&servers) {
             Some(offset) => {
-                correct(offset);
+                if let Err(error) = correct(offset).and_then(|()| sys::mark_clock_synchronized()) {
+                    log(&format!("failed to set the clock: {error}"));
+                }
                 SYNC_INTERVAL
             }
             None => {
@@ -65,9 +67,9 @@ pub fn start_sync() {
     }
 }
 
-fn correct(offset: f64) {
+fn correct(offset: f64) -> io::Result<()> {
     if offset.abs() < STEP_MIN {
-        return;
+        return Ok(());
     }
     let now = SystemTime::now();
     let corrected = if offset > 0.0 {
@@ -75,10 +77,9 @@ fn correct(offset: f64) {
     } else {
         now.checked_sub(Duration::from_secs_f64(-offset))
     };
-    match corrected.ok_or(io::ErrorKind::InvalidData.into()).and_then(set) {
-        Ok(()) => log(&format!("the clock was off by {offset:.1} s and has been corrected")),
-        Err(error) => log(&format!("failed to set the clock: {error}")),
-    }
+    set(corrected.ok_or(io::ErrorKind::InvalidData)?)?;
+    log(&format!("the clock was off by {offset:.1} s and has been corrected"));
+    Ok(())
 }
 
 fn set(time: SystemTime) -> io::Result<()> {
@@ -87,13 +88,21 @@ fn set(time: SystemTime) -> io::Result<()> {
 }
 
 /// Returns how many seconds the clock is behind, according to the first server that responds.
-fn measure_offset() -> Option<f64> {
+fn measure_offset(configured: &[String]) -> Option<f64> {
+    if !configured.is_empty() {
+        return configured.iter().find_map(|host| query_host(host));
+    }
     let leases = Lease::all();
     let dhcp_servers = leases.iter().flat_map(|(_, lease)| lease.ntp.clone());
     let routers = leases.iter().filter_map(|(_, lease)| lease.gateway.map(IpAddr::from));
     let local_servers: Vec<IpAddr> = dhcp_servers.chain(routers).collect();
     let offset = local_servers.into_iter().find_map(|server| query_ntp(server).ok());
-    offset.or_else(|| resolve(POOL)?.into_iter().find_map(|server| query_ntp(server).ok()))
+    offset.or_else(|| query_host(POOL))
+}
+
+fn query_host(host: &str) -> Option<f64> {
+    let addresses = host.parse().ok().map(|address| vec![address]).or_else(|| resolve(host))?;
+    addresses.into_iter().find_map(|server| query_ntp(server).ok())
 }
 
 fn socket(server: SocketAddr) -> io::Result<UdpSocket> {

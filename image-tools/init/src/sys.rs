@@ -248,6 +248,17 @@ pub fn set_clock(seconds: i64, micros: i64) -> io::Result<()> {
     checked(unsafe { libc::settimeofday(&raw const time, std::ptr::null()) }).map(|_| ())
 }
 
+/// Sets the clock's maximum error to half a second, so that masters prefer this clock to unsynchronized ones.
+/// The kernel lets the error grow, and the mark expires after about eight hours.
+pub fn mark_clock_synchronized() -> io::Result<()> {
+    // SAFETY: all-zero is a valid timex.
+    let mut change: libc::timex = unsafe { std::mem::zeroed() };
+    change.modes = libc::ADJ_MAXERROR;
+    change.maxerror = 500_000;
+    // SAFETY: the kernel reads and writes one timex.
+    checked(unsafe { libc::adjtimex(&raw mut change) }).map(|_| ())
+}
+
 /// Redirects stdin, stdout and stderr to this descriptor.
 pub fn redirect_stdio(fd: BorrowedFd<'_>) {
     for standard in 0..3 {

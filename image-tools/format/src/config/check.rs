@@ -126,6 +126,12 @@ pub fn resolver(text: &str) -> Result<IpAddr, FormatHint> {
     address.ok_or("use IP addresses, for example [\"192.168.1.1\"]")
 }
 
+pub fn time_server(text: &str) -> Result<String, FormatHint> {
+    let is_name = text.len() <= 253 && text.split('.').all(|label| hostname(label).is_ok());
+    let server = (is_name || resolver(text).is_ok()).then(|| text.to_string());
+    server.ok_or("use hostnames or IP addresses without a port, for example [\"ntp.example.org\"]")
+}
+
 /// Validates one `authorized_keys` line without options.
 pub fn ssh_key(text: &str) -> Result<String, FormatHint> {
     const HINT: FormatHint =

@@ -29,6 +29,7 @@ pub const TEMPLATE: &str = r#"# Node settings. Uncomment the settings you need, 
 #address = "192.168.1.5/24"
 #gateway = "192.168.1.1"
 #dns = ["192.168.1.1"]
+#ntp = ["ntp.example.org"]
 #interface = "eth1"
 
 # Public keys that may log in as root over SSH.

@@ -25,6 +25,7 @@ interface = "eth1"
 address = "192.168.1.5/24"
 gateway = "192.168.1.1"
 dns = ["192.168.1.1", "2001:db8::1"]
+ntp = ["ntp.example.org", "2001:db8::1"]
 [ssh]
 keys = ["ssh-ed25519 AAAAC3Nz me@pc"]
 [bramble]
@@ -44,6 +45,7 @@ agent-timeout = "75s"
     assert_eq!(config.network.address, Some((Ipv4Addr::new(192, 168, 1, 5), 24)));
     assert_eq!(config.network.interface.as_deref(), Some("eth1"));
     assert_eq!(config.network.dns.len(), 2);
+    assert_eq!(config.network.ntp, ["ntp.example.org", "2001:db8::1"]);
     assert_eq!(config.ssh_keys, ["ssh-ed25519 AAAAC3Nz me@pc"]);
     let settings: Vec<_> = config.bramble.iter().map(|(k, v)| format!("{k} = {v}")).collect();
     assert_eq!(settings, ["agent-timeout = \"75s\"", "open-api = true"]);
@@ -142,7 +144,7 @@ fn every_mistake_is_reported_and_the_rest_applies() {
         ("[network]\ndns = 8", "network.dns is 8; use a list of strings: [\"..\", \"..\"]"),
         (
             "[network]\nip = \"1\"",
-            "unknown key network.ip; valid keys: interface, address, gateway, dns",
+            "unknown key network.ip; valid keys: interface, address, gateway, dns, ntp",
         ),
         (
             "[ssh]\nkeys = [\"AAAA\"]",

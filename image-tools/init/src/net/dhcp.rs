@@ -5,6 +5,7 @@
 
 use super::super::console::{self, log};
 use super::super::tree::{RESOLV_CONF, write_file};
+use super::netlink::Route;
 use super::{STATE_DIR, linklocal, netlink};
 use bramble_image_format::layout::{BUSYBOX, ROOT_INIT};
 use nix::sys::signal::{Signal, kill};
@@ -30,6 +31,9 @@ pub const METRIC_WIFI: u32 = 200;
 pub struct Lease {
     pub address: Option<(Ipv4Addr, u8)>,
     pub gateway: Option<Ipv4Addr>,
+    /// The classless static routes (option 121) other than the default route.
+    #[serde(default)]
+    pub routes: Vec<Route>,
     #[serde(default)]
     pub dns: Vec<IpAddr>,
     #[serde(default)]
@@ -93,8 +97,29 @@ pub fn client(interface: &str, hostname: &str) -> Vec<String> {
     let name = format!("hostname:{hostname}");
     // Send six requests in 12 seconds, pause for 20 seconds, and repeat forever.
     let args = [
-        BUSYBOX, "udhcpc", "-f", "-i", interface, "-s", EVENT, "-x", &name, "-t", "6", "-T", "2",
-        "-A", "20", "-O", "ntpsrv", "-O", "search", "-O", "mtu",
+        BUSYBOX,
+        "udhcpc",
+        "-f",
+        "-i",
+        interface,
+        "-s",
+        EVENT,
+        "-x",
+        &name,
+        "-t",
+        "6",
+        "-T",
+        "2",
+        "-A",
+        "20",
+        "-O",
+        "ntpsrv",
+        "-O",
+        "search",
+        "-O",
+        "mtu",
+        "-O",
+        "staticroutes",
     ];
     args.map(String::from).to_vec()
 }
@@ -131,15 +156,33 @@ fn parse(variable: impl Fn(&str) -> Option<String>) -> Lease {
     let domains = variable("search").or_else(|| variable("domain")).unwrap_or_default();
     let is_domain =
         |name: &&str| name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    let routes = parse_routes(&variable("staticroutes").unwrap_or_default());
+    let (default, routes): (Vec<_>, _) = routes.into_iter().partition(|route| route.prefix == 0);
+    let router = router.split_ascii_whitespace().find_map(|token| token.parse().ok());
     Lease {
         search: domains.split_ascii_whitespace().filter(is_domain).map(String::from).collect(),
         mtu: variable("mtu").and_then(|text| text.parse().ok()).filter(|mtu| *mtu >= MTU_MIN),
         address: address.map(|address| (address, prefix)),
-        gateway: router.split_ascii_whitespace().find_map(|token| token.parse().ok()),
+        gateway: default.first().map(|route| route.gateway).or(router),
+        routes,
         dns: list("dns"),
         ntp: list("ntpsrv"),
         own: false,
     }
+}
+
+/// Parses pairs such as `10.0.0.0/8 192.168.1.1`.
+fn parse_routes(text: &str) -> Vec<Route> {
+    let words = Vec::from_iter(text.split_ascii_whitespace());
+    let parse = |[destination, gateway]: &[&str; 2]| {
+        let (network, prefix) = destination.split_once('/')?;
+        Some(Route {
+            network: network.parse().ok()?,
+            prefix: prefix.parse().ok()?,
+            gateway: gateway.parse().ok()?,
+        })
+    };
+    words.as_chunks().0.iter().filter_map(parse).collect()
 }
 
 fn bound(interface: &str, lease: &Lease) -> io::Result<()> {
@@ -169,12 +212,14 @@ pub fn apply(interface: &str, before: &Lease, lease: &Lease) -> io::Result<()> {
     if let Some((address, prefix)) = lease.address {
         netlink::add_address(interface, address, prefix)?;
     }
-    if let Some(gateway) = lease.gateway {
-        let metric = if super::is_wifi(interface) { METRIC_WIFI } else { METRIC_WIRED };
-        netlink::default_route(interface, gateway, metric)?;
-    }
+    let metric = if super::is_wifi(interface) { METRIC_WIFI } else { METRIC_WIRED };
+    let default =
+        lease.gateway.map(|gateway| Route { network: Ipv4Addr::UNSPECIFIED, prefix: 0, gateway });
+    let routes = default.iter().chain(&lease.routes);
+    // A bad route must cost neither the other routes nor the DNS servers.
+    let results = Vec::from_iter(routes.map(|route| netlink::add_route(interface, *route, metric)));
     lease.save(interface);
-    Ok(())
+    results.into_iter().collect()
 }
 
 fn failed(interface: &str) -> io::Result<()> {
@@ -196,6 +241,18 @@ fn failed(interface: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_classless_default_route_replaces_the_router() {
+        let lease = parse(|name| match name {
+            "router" => Some("10.0.0.1".into()),
+            "staticroutes" => Some("172.31.1.1/32 0.0.0.0 0.0.0.0/0 172.31.1.1 odd".into()),
+            _ => None,
+        });
+        let network = Ipv4Addr::new(172, 31, 1, 1);
+        assert_eq!(lease.gateway, Some(network));
+        assert_eq!(lease.routes, [Route { network, prefix: 32, gateway: Ipv4Addr::UNSPECIFIED }]);
+    }
 
     #[test]
     fn udhcpc_variables_are_parsed() {

@@ -2,6 +2,7 @@
 
 use super::super::sys;
 use nix::sys::socket::{MsgFlags, recv, send};
+use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
 use std::net::Ipv4Addr;
@@ -15,6 +16,7 @@ const RTM_NEWROUTE: u16 = 24;
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 const IFA_BROADCAST: u16 = 4;
+const RTA_DST: u16 = 1;
 const RTA_GATEWAY: u16 = 5;
 const RTA_OIF: u16 = 4;
 const RTA_PRIORITY: u16 = 6;
@@ -29,6 +31,15 @@ const RTPROT_BOOT: u8 = 3;
 const RT_SCOPE_UNIVERSE: u8 = 0;
 const RT_SCOPE_LINK: u8 = 253;
 const RTN_UNICAST: u8 = 1;
+const RTNH_F_ONLINK: u32 = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Route {
+    pub network: Ipv4Addr,
+    pub prefix: u8,
+    /// 0.0.0.0 for a network on the link itself.
+    pub gateway: Ipv4Addr,
+}
 
 /// Returns an interface's kernel index.
 pub fn index(interface: &str) -> io::Result<u32> {
@@ -62,14 +73,19 @@ pub fn remove_address(interface: &str, address: Ipv4Addr, prefix: u8) -> io::Res
     }
 }
 
-/// Sets a default route through a gateway. The kernel uses the default route with the lowest
-/// metric.
-pub fn default_route(interface: &str, gateway: Ipv4Addr, metric: u32) -> io::Result<()> {
-    let kinds = [RT_TABLE_MAIN, RTPROT_BOOT, RT_SCOPE_UNIVERSE, RTN_UNICAST];
-    let mut body = vec![libc::AF_INET as u8, 0, 0, 0];
-    body.extend(kinds);
-    body.extend([0; 4]);
-    attribute(&mut body, RTA_GATEWAY, &gateway.octets());
+/// Sets a route. The kernel uses the one with the lowest metric.
+pub fn add_route(interface: &str, route: Route, metric: u32) -> io::Result<()> {
+    let is_direct = route.gateway.is_unspecified();
+    // The flag accepts a gateway outside the subnet, as hosting providers assign with a /32 address.
+    let (scope, flags) =
+        if is_direct { (RT_SCOPE_LINK, 0) } else { (RT_SCOPE_UNIVERSE, RTNH_F_ONLINK) };
+    let mut body = vec![libc::AF_INET as u8, route.prefix, 0, 0];
+    body.extend([RT_TABLE_MAIN, RTPROT_BOOT, scope, RTN_UNICAST]);
+    body.extend(flags.to_ne_bytes());
+    attribute(&mut body, RTA_DST, &route.network.octets());
+    if !is_direct {
+        attribute(&mut body, RTA_GATEWAY, &route.gateway.octets());
+    }
     attribute(&mut body, RTA_OIF, &index(interface)?.to_ne_bytes());
     attribute(&mut body, RTA_PRIORITY, &metric.to_ne_bytes());
     request(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, &body)

@@ -93,7 +93,7 @@ impl Node {
         }
         let (wake, wake_writer) = io::pipe()?;
         let requests = control::listen(wake_writer)?;
-        clock::start_sync();
+        clock::start_sync(settings.config.network.ntp.clone());
         Ok(Node {
             settings,
             storage,
