@@ -116,6 +116,7 @@ impl HostMonitor {
             let mut alerts = self.network.alerts().await;
             alerts.extend(self.gateway.alerts().into_iter().chain(configuration.iter().cloned()));
             alerts.extend(self.storage_alerts().await);
+            alerts.extend(crate::hardware::space_alerts(&self.data_dir, &self.run_dir));
             alerts.extend(self.memory_alert().await);
             let reading = pressure::read();
             alerts.extend(pressure::alerts(reading, &disk));

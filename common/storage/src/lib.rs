@@ -18,7 +18,7 @@ pub use durable::{DurableError, write_private};
 pub use memory::{page_bytes, total_memory, trim_memory};
 pub use pacer::{Pacer, write_and_sync};
 pub use prepare_store::{is_read_failure, prepare_store, remove_derived_files, set_aside};
-pub use reserve::Reserve;
+pub use reserve::{Reserve, inodes};
 pub use spare_copy::BackupCopy;
 pub use statistics::{SYNC_BUCKETS_MS, Statistics, SyncTimer, record_leader_change};
 pub use store_file::StoreFile;

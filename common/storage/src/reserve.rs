@@ -4,6 +4,8 @@
 //! Most of the reserve is a ballast file. The rest is headroom: blocks that are preallocated beyond
 //! the end of the store's own file. When the disk is full, the ballast is converted to headroom in
 //! one step, so a task that keeps writing has no time to consume the space.
+//!
+//! Empty files beside the ballast reserve the inodes that a restart needs.
 
 use crate::prepare_store::prepare_store;
 use crate::shadow_dir::ShadowDir;
@@ -26,6 +28,16 @@ const ALLOCATION_BYTES_MIN: u64 = 64 << 10;
 const SLICE_BYTES: u64 = 256 << 10;
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
+/// The number of reserved inodes, and how many of them one start may use.
+const SPARE_INODES: u64 = 48;
+const INODES_PER_START: u64 = 12;
+
+/// Returns the free and the total inodes of a file system, unless it allocates them on demand.
+#[allow(clippy::unnecessary_cast, reason = "the counters are 32 bits wide on 32-bit machines")]
+pub fn inodes(path: &Path) -> Option<(u64, u64)> {
+    let disk = statvfs(path).ok().filter(|disk| disk.files() > 0)?;
+    Some((disk.files_available() as u64, disk.files() as u64))
+}
 
 /// The reserve of one sled store.
 #[derive(Clone, Debug)]
@@ -89,7 +101,22 @@ impl Reserve {
                 _ => open(dir),
             }
         };
-        self.create(attempt).inspect(|_| self.refill())
+        let store = self.create(attempt)?;
+        self.refill();
+        if self.ballast_bytes > 0
+            && self.free_inodes().is_some_and(|free| free / FREE_SPACE_FACTOR > SPARE_INODES)
+        {
+            self.spare_inodes().for_each(|path| drop(File::create_new(path)));
+        }
+        Ok(store)
+    }
+
+    fn free_inodes(&self) -> Option<u64> {
+        Some(inodes(self.ballast.parent()?)?.0)
+    }
+
+    fn spare_inodes(&self) -> impl Iterator<Item = PathBuf> {
+        (0..SPARE_INODES).map(|number| self.ballast.with_extension(number.to_string()))
     }
 
     /// Creates a small file. On a full disk, the ballast is freed one slice per attempt, because a
@@ -98,6 +125,9 @@ impl Reserve {
     /// # Errors
     /// Returns the last error from `create`.
     pub fn create<T, E>(&self, create: impl Fn() -> Result<T, E>) -> Result<T, E> {
+        let lacks_inodes =
+            |_: &PathBuf| self.free_inodes().is_some_and(|free| free < INODES_PER_START);
+        self.spare_inodes().take_while(lacks_inodes).for_each(|path| drop(fs::remove_file(path)));
         loop {
             match create() {
                 Err(_) if self.is_full() && self.release_slice() => {}

@@ -12,9 +12,13 @@ pub struct Disk(pub tempfile::TempDir);
 
 impl Disk {
     pub fn of_megabytes(size: usize) -> Self {
+        Self::with_limits(&format!("size={size}m"))
+    }
+
+    fn with_limits(limits: &str) -> Self {
         bramble_tests::require_root();
         let dir = tempfile::tempdir().expect("a directory");
-        let options = format!("size={size}m,mode=755");
+        let options = format!("{limits},mode=755");
         let (kind, flags) = (Some("tmpfs"), MsFlags::empty());
         mount(kind, dir.path(), kind, flags, Some(options.as_str())).expect("root may mount");
         Self(dir)
@@ -101,4 +105,25 @@ fn an_app_that_keeps_the_disk_full_can_be_removed() {
         "{}",
         node.log()
     );
+}
+
+#[e2e]
+fn a_disk_without_inodes_is_an_alert_and_the_node_still_starts() {
+    let disk = Disk::with_limits("size=2g,nr_inodes=2000");
+    let mut node = Node::builder().data_dir(&disk.0.path().join("data")).start();
+    let app = r#"{"cmd": "exec sleep 1000", "cpus": 0.1, "mem": 16}"#;
+    node.api("PUT", "/v2/apps/old", Some(app)).expect(201);
+    node.running("old", 1);
+    let filler = tempfile::tempdir_in(disk.0.path()).unwrap();
+    for _ in 0..2 {
+        node.stop(Signal::SIGKILL);
+        (0..2000).for_each(|name| drop(std::fs::write(filler.path().join(name.to_string()), "")));
+        node.up();
+    }
+    node.doctor_reports("running out of inodes");
+    assert!(node.api("PUT", "/v2/apps/new", Some(app)).expect(503).body.contains("inodes"));
+    node.succeeds(&["rm", "old", "--wait"]);
+    drop(filler);
+    node.api("PUT", "/v2/apps/new", Some(app)).expect(201);
+    node.running("new", 1);
 }

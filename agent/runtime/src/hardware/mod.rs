@@ -12,7 +12,7 @@ mod vitals;
 pub use alerts::AlertSender;
 pub use claims::{Claims, InUse};
 pub use scan::{Device, DeviceNode};
-pub use vitals::has_room_for;
+pub use vitals::{has_room_for, space_alerts};
 
 use bramble_core::model::{Occurrence, OfferedDevice, Pressure, Vitals, WIFI_ATTRIBUTE};
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ pub fn written_bytes(root: &Path) -> Option<u64> {
 
 /// Returns whether the disk that holds `path` is full enough to raise an alert.
 pub fn is_disk_nearly_full(path: &Path) -> bool {
-    vitals::disk_left(path).is_some()
+    vitals::disk_left(path).is_some() || vitals::lacks_inodes(path)
 }
 
 /// One reading of the hardware.

@@ -1,7 +1,7 @@
 //! Readings of voltage, temperature, wear and free disk space.
 
 use super::sysfs::{Sysfs, name, number, text};
-use bramble_core::model::{BYTES_PER_MIB, Occurrence, Vitals};
+use bramble_core::model::{BYTES_PER_MIB, HostAlert, HostAlertKind, Occurrence, Vitals};
 use std::path::Path;
 
 /// The Raspberry Pi firmware's bitmask of undervoltage and throttling conditions.
@@ -26,6 +26,8 @@ const DISK_LOW_BYTES_MIN: u64 = 512 * BYTES_PER_MIB;
 const DISK_LOW_BYTES_MAX: u64 = 2 * GIB;
 /// Free space is reported in steps of this size.
 const DISK_STEP: u64 = 32 * BYTES_PER_MIB;
+/// The same threshold for inodes is at most this many.
+const INODES_LOW_MAX: u64 = 50_000;
 /// Block devices that are not disks.
 const NOT_DISKS: [&str; 6] = ["loop", "ram", "zram", "dm-", "md", "nbd"];
 
@@ -75,6 +77,30 @@ fn disk_space(path: &Path) -> Option<(u64, u64)> {
 pub fn has_room_for(path: &Path, bytes: u64) -> bool {
     disk_space(path)
         .is_some_and(|(available, total)| !is_nearly_full(available.saturating_sub(bytes), total))
+        && !lacks_inodes(path)
+}
+
+pub(super) fn lacks_inodes(path: &Path) -> bool {
+    bramble_storage::inodes(path)
+        .is_some_and(|(free, total)| free < (total / DISK_LOW_DIVISOR).min(INODES_LOW_MAX))
+}
+
+/// Returns the shortages that [`disk_left`] does not cover.
+pub fn space_alerts(data_dir: &Path, run_dir: &Path) -> Vec<HostAlert> {
+    let alert = |kind, directory: &Path| HostAlert {
+        kind,
+        detail: directory.display().to_string(),
+        command: String::new(),
+    };
+    let short = [data_dir, run_dir].into_iter().filter(|directory| lacks_inodes(directory));
+    let mut alerts =
+        Vec::from_iter(short.map(|directory| alert(HostAlertKind::InodesLow, directory)));
+    if disk_space(run_dir)
+        .is_some_and(|(free, total)| free < (total / DISK_LOW_DIVISOR).min(DISK_STEP))
+    {
+        alerts.push(alert(HostAlertKind::RunDirectoryFull, run_dir));
+    }
+    alerts
 }
 
 fn is_nearly_full(free_bytes: u64, total_bytes: u64) -> bool {

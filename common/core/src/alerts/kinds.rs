@@ -82,6 +82,7 @@ alert_kinds! {
     /// A node's temperature is 75 °C or more.
     Temperature: "temperature", Cluster, Long;
     /// Less than 5% of a node's disk is free. The threshold is at least 512 MiB and at most 2 GiB.
+    /// The same share applies to inodes (at most 50,000) and to the run directory (at most 32 MiB).
     DiskFull: "disk-full", Cluster, Short;
     /// An SD card reports that at least 80% of its lifetime is used.
     DiskWorn: "disk-worn", Cluster, Short;

@@ -135,6 +135,7 @@ pub fn host_alert(node: &AlertSubject, problem: &HostAlert) -> Alert {
     let kind = match problem.kind {
         Host::VolumeMissing | Host::VolumeFailed | Host::LedgerLost => Kind::Storage,
         Host::MemoryUnprotected | Host::MemoryPressure => Kind::Memory,
+        Host::InodesLow | Host::RunDirectoryFull => Kind::DiskFull,
         Host::SlowDisk => Kind::SlowDisk,
         Host::WifiPowerSave | Host::NoFrequencyScaling | Host::Unknown => Kind::HostConfiguration,
         kind if kind.blocks().is_some() => Kind::NodeNotReady,

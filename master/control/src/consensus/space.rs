@@ -5,7 +5,7 @@
 //! available. Stopping and removing apps can use the log's [`Reserve`].
 
 use bramble_core::command::DiskPriority;
-use bramble_storage::Reserve;
+use bramble_storage::{Reserve, inodes};
 use nix::errno::Errno;
 use nix::sys::statvfs::{FsFlags, statvfs};
 use std::path::PathBuf;
@@ -13,6 +13,8 @@ use thiserror::Error;
 
 /// Space that one more entry may need: a sled segment and its padding.
 const ENTRY_BYTES: u64 = 1024 * 1024;
+/// Snapshots and large entries need new files.
+const FREE_INODES_MIN: u64 = 64;
 
 #[derive(Debug, Error)]
 pub(super) enum SpaceError {
@@ -21,6 +23,8 @@ pub(super) enum SpaceError {
          images or apps on that node"
     )]
     Full { dir: PathBuf, free: u64, reserve: u64 },
+    #[error("the disk of {dir} has run out of inodes. Remove files, images or apps on that node")]
+    NoInodes { dir: PathBuf },
     #[error("the disk of {dir} is read-only")]
     ReadOnly { dir: PathBuf },
     #[error("failed to query free space of {dir}: {errno}")]
@@ -44,6 +48,11 @@ impl DiskSpace {
         let stat = statvfs(&self.dir).map_err(|errno| SpaceError::Query { dir: dir(), errno })?;
         if stat.flags().contains(FsFlags::ST_RDONLY) {
             return Err(SpaceError::ReadOnly { dir: dir() });
+        }
+        if priority == DiskPriority::Adds
+            && inodes(&self.dir).is_some_and(|(free, _)| free < FREE_INODES_MIN)
+        {
+            return Err(SpaceError::NoInodes { dir: dir() });
         }
         let free_bytes =
             (stat.blocks_available() as u64).saturating_mul(stat.fragment_size() as u64);

@@ -75,6 +75,10 @@ pub enum HostAlertKind {
     NetworkUnprivileged,
     /// The check of container networking failed for another reason. The detail is the error.
     NetworkFailed,
+    /// The file system of the directory in the detail has few free inodes.
+    InodesLow,
+    /// The file system of the run directory, which is the detail, has little free space.
+    RunDirectoryFull,
     /// A kind introduced by a newer version.
     #[serde(other)]
     Unknown,
@@ -181,6 +185,8 @@ impl HostAlert {
             HostAlertKind::NetworkUnprivileged | HostAlertKind::NetworkFailed => {
                 format!("cannot run containers outside the host network: {detail}")
             }
+            HostAlertKind::InodesLow => format!("the file system of {detail} is running out of inodes, so tasks may fail to start"),
+            HostAlertKind::RunDirectoryFull => format!("the file system of {detail} is nearly full, so tasks may fail to start"),
             HostAlertKind::VolumeFailed | HostAlertKind::Unknown => detail.clone(),
         }
     }
@@ -188,6 +194,12 @@ impl HostAlert {
     /// Returns the suggested fix.
     pub fn remedy(&self) -> String {
         let advice = match self.kind {
+            HostAlertKind::InodesLow => {
+                "delete files on that file system; `du --inodes -x` shows where they are"
+            }
+            HostAlertKind::RunDirectoryFull => {
+                "delete other programs' files on that file system, or reboot the node"
+            }
             HostAlertKind::NftMissing => "install the nftables package",
             HostAlertKind::RulesetRejected => {
                 "find the missing kernel module; after a kernel upgrade, reboot"
