@@ -61,6 +61,10 @@ impl GatewayCache {
         if let Err(error) = encoded.and_then(|bytes| self.replace(TABLE_FILE, &bytes)) {
             tracing::warn!(%error, "failed to save the service table");
         }
+        // Each encryption gives other bytes.
+        if self.certificates() == *certificates {
+            return;
+        }
         let bytes = codec::to_bytes(certificates).map_err(io::Error::other);
         let sealed = bytes.and_then(|bytes| self.key.seal(&[], &bytes).map_err(io::Error::other));
         if let Err(error) = sealed.and_then(|sealed| self.replace(CERTIFICATES_FILE, &sealed.0)) {
@@ -72,6 +76,9 @@ impl GatewayCache {
     /// node writes nothing.
     fn replace(&self, file: &str, bytes: &[u8]) -> io::Result<()> {
         let path = self.directory.join(file);
+        if fs::read(&path).is_ok_and(|saved| saved == bytes) {
+            return Ok(());
+        }
         let new = path.with_extension("new");
         fs::write(&new, bytes)?;
         fs::rename(&new, &path)
@@ -82,6 +89,7 @@ impl GatewayCache {
 mod tests {
     use super::*;
     use bramble_core::services::NodeAddress;
+    use std::os::unix::fs::MetadataExt;
     use std::sync::Arc;
 
     #[test]
@@ -101,6 +109,13 @@ mod tests {
         let table = ServiceTable { nodes: Arc::new(vec![node]), ..<_>::default() };
         let certificates = BTreeMap::from([("a.lan".to_string(), Secret::new(b"PEM".to_vec()))]);
         open().save(&table, &certificates);
+        let inodes = || {
+            [TABLE_FILE, CERTIFICATES_FILE]
+                .map(|file| directory.path().join(file).metadata().unwrap().ino())
+        };
+        let written = inodes();
+        open().save(&table, &certificates);
+        assert_eq!(inodes(), written, "unchanged files are not replaced");
         assert_eq!(load(open()), (table, certificates));
         let on_disk = fs::read(directory.path().join(CERTIFICATES_FILE)).expect("it is written");
         assert!(!on_disk.windows(3).any(|part| part == b"PEM"), "it is encrypted");
