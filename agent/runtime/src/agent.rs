@@ -21,7 +21,7 @@ use crate::sandboxes::{SandboxError, Sandboxes, work_root};
 use crate::secrets::SecretStore;
 use crate::session::{self, SessionContext};
 use crate::streams::{InitClient, Streams};
-use crate::usage::UsageMeter;
+use crate::usage::{History, UsageMeter};
 use crate::volumes::{HostDisk, VolumeError, Volumes};
 use bramble_core::model::{AdvertisedAddress, Agent as AgentRecord, KvSupport, NodeId, Permission};
 use bramble_core::model::{HostAlert, NodeSettings};
@@ -291,7 +291,7 @@ impl Agent {
             sysfs: config.sysfs,
             run_dir: config.run_dir,
             hardware: watcher.watch(),
-            history: Arc::default(),
+            history: Arc::new(History::load(&config.data_dir).into()),
             ended: Arc::default(),
         };
         let streams = Arc::new(Streams {
@@ -394,7 +394,8 @@ impl Agent {
         );
         let monitor_task = tokio::spawn(monitor.run());
         let hardware_task = tokio::spawn(watcher.run());
-        let meter_task = tokio::spawn(streams.meter.clone().record_history());
+        let meter = streams.meter.clone();
+        let meter_task = tokio::spawn(meter.clone().record_history());
         let image_gc_task =
             tokio::spawn(garbage_collect_images(&streams, &reconciling, hardware.clone()));
         let directory = Arc::clone(links.directory());
@@ -433,6 +434,7 @@ impl Agent {
         image_gc_task.abort();
         monitor_task.abort();
         meter_task.abort();
+        meter.save_history().await;
         device_task.abort();
         check_task.abort();
         if check_task.await.is_err() {

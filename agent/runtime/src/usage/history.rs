@@ -1,34 +1,94 @@
-//! In-memory usage history of this node and its apps: the last hour at high resolution and the last
+//! Usage history of this node and its apps: the last hour at high resolution and the last
 //! day at low resolution.
 
 use bramble_core::model::AppId;
+use bramble_protocol::codec;
 use bramble_protocol::gateway::AppTraffic;
 use bramble_protocol::usage::{Span, UsageReport, UsageStep};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
+use std::time::SystemTime;
 
 /// Maximum number of tracked apps. The history of each app uses 5 kB of memory.
 const APPS_MAX: usize = 200;
+/// The saved history, relative to the data directory.
+pub(super) const FILE: &str = "agent/usage.cbor";
 
 /// Usage history of the node and of each app.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct History {
     host: TimeSeries,
     apps: BTreeMap<AppId, TimeSeries>,
+    #[serde(skip)]
     last: Option<UsageReport>,
+    /// The end of the newest step.
+    recorded_at: Option<SystemTime>,
 }
 
 /// The usage of one app or node, as one sample per time step, newest first.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct TimeSeries {
+    #[serde(with = "rows")]
     hour: VecDeque<UsageStep>,
+    #[serde(with = "rows")]
     day: VecDeque<UsageStep>,
     /// Fine-grained steps recorded since the last step was added to `day`.
     pending: Vec<UsageStep>,
 }
 
+/// Encodes steps without their field names, which would be most of the hourly write.
+mod rows {
+    use super::{UsageStep, VecDeque};
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub fn serialize<S: Serializer>(
+        steps: &VecDeque<UsageStep>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        let row = |step: &UsageStep| {
+            [step.cpu_milli, step.memory_kib, step.requests, step.errors, step.latency_ms]
+        };
+        serializer.collect_seq(steps.iter().map(row))
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<VecDeque<UsageStep>, D::Error> {
+        let step = |[cpu_milli, memory_kib, requests, errors, latency_ms]: [u32; 5]| UsageStep {
+            cpu_milli,
+            memory_kib,
+            requests,
+            errors,
+            latency_ms,
+        };
+        Ok(Vec::deserialize(deserializer)?.into_iter().map(step).collect())
+    }
+}
+
 impl History {
+    /// A missing or damaged file gives an empty history.
+    pub fn load(data_dir: &Path) -> Self {
+        codec::from_bytes(&std::fs::read(data_dir.join(FILE)).unwrap_or_default())
+            .unwrap_or_default()
+    }
+
+    /// Adds empty steps for the time in which the node was off. Without a hardware clock, that time shows only
+    /// when NTP has corrected the clock, so every measurement checks for it.
+    fn fill_gap(&mut self, at: SystemTime) {
+        let elapsed =
+            self.recorded_at.replace(at).and_then(|before| at.duration_since(before).ok());
+        let day_s = Span::Day.step_s() * (Span::Day.steps() as u64 + 1);
+        let steps = elapsed.unwrap_or_default().as_secs().min(day_s) / Span::Hour.step_s();
+        let measured = u64::from(self.last.is_some());
+        for series in self.apps.values_mut().chain([&mut self.host]) {
+            (measured..steps).for_each(|_| series.push(UsageStep::default()));
+        }
+    }
+
     /// Records the measurement taken at the end of a step.
-    pub fn record(&mut self, now: UsageReport) {
+    pub fn record(&mut self, now: UsageReport, at: SystemTime) {
+        self.fill_gap(at);
         let Some(last) = self.last.replace(now.clone()) else { return };
         let step_ms = Span::Hour.step_s() * 1000;
         let cpu_milli = |before: u64, now: u64| clamp(now.saturating_sub(before) * 1000 / step_ms);
@@ -140,6 +200,7 @@ mod tests {
     use super::*;
     use bramble_core::model::TaskId;
     use bramble_protocol::usage::{HostUsage, TaskUsage};
+    use std::time::{Duration, UNIX_EPOCH};
 
     fn usage_report(busy_ms: u64, requests: u64) -> UsageReport {
         let task = |id: &str, divisor| TaskUsage {
@@ -165,10 +226,26 @@ mod tests {
     }
 
     #[test]
+    fn a_saved_history_continues_after_a_gap() {
+        let (mut history, web) = (History::default(), AppId::new("/web"));
+        let at = |step: u64| UNIX_EPOCH + Duration::from_secs(step * 30);
+        (0..=3000).for_each(|step| history.record(usage_report(step * 15_000, 0), at(step)));
+        let (data, bytes) = (tempfile::tempdir().unwrap(), codec::to_bytes(&history).unwrap());
+        assert!(bytes.len() < 6000, "{}", bytes.len());
+        std::fs::create_dir(data.path().join("agent")).unwrap();
+        std::fs::write(data.path().join(FILE), bytes).unwrap();
+        let mut loaded = History::load(data.path());
+        loaded.record(usage_report(0, 0), at(3040));
+        let day = loaded.steps(Some(&web), Span::Day);
+        assert_eq!(day[..2], [UsageStep::default(); 2]);
+        assert_eq!(day[2..], history.steps(Some(&web), Span::Day)[..142]);
+    }
+
+    #[test]
     fn steps_become_coarser_with_age_and_idle_apps_are_forgotten() {
         let (mut history, web) = (History::default(), AppId::new("/web"));
         for step in 0..=200 {
-            history.record(usage_report(step * 15_000, step * 100));
+            history.record(usage_report(step * 15_000, step * 100), UNIX_EPOCH);
         }
         let hour = history.steps(Some(&web), Span::Hour);
         let expected = UsageStep {
@@ -185,10 +262,10 @@ mod tests {
         let host = history.steps(None, Span::Hour)[0];
         assert_eq!((host.cpu_milli, host.memory_kib, host.requests), (500, 3, 100));
         // The gateway restarts and its counters reset. Then all activity stops.
-        history.record(usage_report(201 * 15_000, 7));
+        history.record(usage_report(201 * 15_000, 7), UNIX_EPOCH);
         assert_eq!(history.steps(Some(&web), Span::Hour)[0].requests, 7);
         let steps = Span::Day.steps() * 20 + 20;
-        (0..steps).for_each(|_| history.record(UsageReport::default()));
+        (0..steps).for_each(|_| history.record(UsageReport::default(), UNIX_EPOCH));
         assert!(history.steps(Some(&web), Span::Day).is_empty() && history.apps.is_empty());
     }
 }

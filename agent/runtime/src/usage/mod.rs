@@ -3,6 +3,7 @@
 mod history;
 mod host;
 
+pub(crate) use history::History;
 pub use host::measure as measure_host;
 
 use crate::hardware::Hardware;
@@ -10,20 +11,23 @@ use crate::reconciler::ReconcilerHandle;
 use crate::runtime::Runtime;
 use bramble_core::model::{AppId, TaskNetwork};
 use bramble_net::{read_frame, write_frame};
+use bramble_protocol::codec;
 use bramble_protocol::gateway::{AppTraffic, FromGateway, GATEWAY_SOCKET, ToGateway};
 use bramble_protocol::usage::{HostUsage, Span, TaskUsage, UsageReport, UsageStep};
-use history::History;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 /// Maximum wait for the gateway's traffic counters.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long an app without tasks on this node stays in its metrics.
+const EXITED_TTL: Duration = Duration::from_secs(10 * 60);
+const SAVE_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
 /// Collects usage measurements and their history. Cheap to clone.
 #[derive(Clone)]
@@ -38,11 +42,27 @@ pub struct UsageMeter {
     pub(crate) ended: Arc<Mutex<ExitedUsage>>,
 }
 
-/// CPU time of exited tasks, retained so that an app's total never decreases.
+/// CPU time of exited tasks, retained so that an app's total does not decrease when a task restarts.
 #[derive(Default)]
 pub(crate) struct ExitedUsage {
     last: Vec<TaskUsage>,
-    busy_ms: BTreeMap<AppId, u64>,
+    /// Each total has the time of the app's last exit.
+    busy_ms: BTreeMap<AppId, (u64, Instant)>,
+}
+
+impl ExitedUsage {
+    fn update(&mut self, running: &[TaskUsage], now: Instant) -> BTreeMap<AppId, u64> {
+        for task in std::mem::replace(&mut self.last, running.to_vec()) {
+            if !running.iter().any(|current| current.id == task.id) {
+                let earlier_ms = self.busy_ms.get(&task.app).map_or(0, |(ms, _)| *ms);
+                self.busy_ms.insert(task.app, (earlier_ms + task.busy_ms, now));
+            }
+        }
+        self.busy_ms.retain(|app, (_, exited_at)| {
+            now - *exited_at < EXITED_TTL || running.iter().any(|task| task.app == *app)
+        });
+        self.busy_ms.iter().map(|(app, (ms, _))| (app.clone(), *ms)).collect()
+    }
 }
 
 impl UsageMeter {
@@ -80,18 +100,8 @@ impl UsageMeter {
         let (host, tasks): (HostUsage, Vec<TaskUsage>) =
             tokio::task::spawn_blocking(read).await.unwrap_or_default();
         let vitals = self.hardware.borrow().vitals.clone();
-        let exited_busy_ms = self.ended(&tasks);
+        let exited_busy_ms = self.ended.lock().update(&tasks, Instant::now());
         UsageReport { host, tasks, exited_busy_ms, vitals, traffic }
-    }
-
-    fn ended(&self, now: &[TaskUsage]) -> BTreeMap<AppId, u64> {
-        let mut exited = self.ended.lock();
-        for task in std::mem::replace(&mut exited.last, now.to_vec()) {
-            if !now.iter().any(|current| current.id == task.id) {
-                *exited.busy_ms.entry(task.app).or_default() += task.busy_ms;
-            }
-        }
-        exited.busy_ms.clone()
     }
 
     /// Returns the usage history of an app on this node, or of the host if `app` is `None`, newest
@@ -105,10 +115,26 @@ impl UsageMeter {
         let mut steps = interval(Duration::from_secs(Span::Hour.step_s()));
         // Each measurement represents one full step, so missed ticks must not fire in a burst.
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut saved_at = Instant::now();
         loop {
             steps.tick().await;
             let now = self.measure().await;
-            self.history.lock().record(now);
+            let has_tasks = !now.tasks.is_empty();
+            self.history.lock().record(now, SystemTime::now());
+            if has_tasks && saved_at.elapsed() >= SAVE_INTERVAL {
+                saved_at = Instant::now();
+                self.save_history().await;
+            }
+        }
+    }
+
+    pub(crate) async fn save_history(&self) {
+        let Ok(bytes) = codec::to_bytes(&*self.history.lock()) else { return };
+        let path = self.data_dir.join(history::FILE);
+        let saving =
+            tokio::task::spawn_blocking(move || bramble_storage::write_private(&path, &bytes));
+        if let Ok(Err(error)) = saving.await {
+            tracing::warn!(%error, "failed to save the usage history");
         }
     }
 
@@ -120,4 +146,25 @@ impl UsageMeter {
             _ => None,
         }
     }
+}
+
+#[test]
+fn an_app_leaves_the_metrics_some_time_after_its_last_task() {
+    let task = |id: &str| TaskUsage {
+        id: bramble_core::model::TaskId::new(id),
+        app: AppId::new("/web"),
+        busy_ms: 7,
+        memory_bytes: 0,
+        pids: None,
+        network: None,
+    };
+    let (mut exited, start) = (ExitedUsage::default(), Instant::now());
+    let mut total = |periods, tasks: &[TaskUsage]| {
+        exited.update(tasks, start + EXITED_TTL * periods).into_values().next()
+    };
+    assert_eq!(total(0, &[task("a")]), None);
+    assert_eq!(total(0, &[task("b")]), Some(7));
+    assert_eq!(total(5, &[task("b")]), Some(7));
+    assert_eq!(total(6, &[]), Some(14));
+    assert_eq!(total(7, &[]), None);
 }
