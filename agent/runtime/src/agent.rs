@@ -342,11 +342,12 @@ impl Agent {
     }
 
     /// Runs the agent until `shutdown` is cancelled, whether or not there is a leader. Missing
-    /// images are requested from other nodes over `links`.
+    /// images are requested from other nodes over `links`. `start` is reported to the leader's journal.
     pub async fn serve(
         self,
         endpoint: Arc<Endpoint>,
         links: Arc<Links>,
+        start: Option<bramble_protocol::journal::NodeStart>,
         shutdown: CancellationToken,
     ) {
         let Agent {
@@ -406,6 +407,7 @@ impl Agent {
         // Cannot already be set, because `serve` consumes the agent.
         let _ = streams.endpoint.set(endpoint.clone());
         let session_context = SessionContext {
+            start: start.into(),
             agent,
             hardware,
             reconciling,

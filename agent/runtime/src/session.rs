@@ -97,6 +97,8 @@ pub(crate) struct SessionContext {
     /// The address at which other nodes reach this node, as last reported to a leader.
     pub reach: watch::Sender<AdvertisedAddress>,
     pub gateway: Gateway,
+    /// Set until a leader has been notified of it.
+    pub start: parking_lot::Mutex<Option<bramble_protocol::journal::NodeStart>>,
 }
 
 /// The master to dial first, and how long to wait before dialing the others.
@@ -273,16 +275,19 @@ async fn session(
     let opened = connection.0.open_bi().await.map_err(SessionError::Open);
     let (mut send, mut receive) = opened.map_err(classify_error)?;
     let generation = session_context.reconciling.allocated.borrow().generation;
+    let start = session_context.start.lock().clone();
     let handshake_result = messages::handshake(
         &agent,
         (endpoint.incarnation(), Some(&session_context.gateway)),
         generation,
+        start,
         &mut send,
         &mut receive,
     )
     .await;
     handshake_result.map_err(classify_error)?;
     *welcomed = true;
+    *session_context.start.lock() = None;
     // Another link of this node may have learned of a removal that is newer than this welcome.
     let is_new = dismissal.has_changed().unwrap_or(false);
     if !is_new || *dismissal.borrow() != Some(CloseReason::Removed) {

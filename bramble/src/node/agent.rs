@@ -7,6 +7,7 @@ use bramble_agent::config::{DockerListener, KvListeners, LOG_BYTES_MAX};
 use bramble_agent::{Agent, AgentConfig, AgentHandle};
 use bramble_client::output::print_best_effort;
 use bramble_net::{Endpoint, Identity, Links};
+use bramble_protocol::journal::NodeStart;
 use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinHandle;
@@ -37,6 +38,7 @@ impl RunningAgent {
         links: Arc<Links>,
         kv_server: UnboundedSender<KvListeners>,
         docker_server: UnboundedSender<DockerListener>,
+        start: Option<NodeStart>,
     ) -> Result<Self> {
         let config = AgentConfig {
             kv_server: Some(kv_server),
@@ -46,7 +48,7 @@ impl RunningAgent {
         let opened = Agent::open(config, &identity.key).await?;
         let shutdown = CancellationToken::new();
         let handle = opened.handle();
-        let serving = tokio::spawn(opened.serve(endpoint, links, shutdown.clone()));
+        let serving = tokio::spawn(opened.serve(endpoint, links, start, shutdown.clone()));
         Ok(Self { handle, shutdown, serving })
     }
 

@@ -11,6 +11,7 @@ use bramble_master::consensus::{Consensus, ConsensusConfig, ConsensusError, Memb
 use bramble_master::control::{Control, count_ttls};
 use bramble_master::dispatcher::Dispatcher;
 use bramble_master::events::{self, Hub};
+use bramble_master::journal::Journal;
 use bramble_master::kv::{Replica, Router};
 use bramble_master::leader::LeaderState;
 use bramble_master::leader_loops::LeaderLoops;
@@ -39,6 +40,7 @@ use bramble_master_api::{
     self as api, Api, ApiConfig, ControlPlane, Listeners, LocalStateSource, ServeError,
 };
 use bramble_net::{Alpn, Endpoint, JoinToken, Link, Links, serve_join};
+use bramble_protocol::journal::{Activity, NodeStart, Record};
 use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -85,6 +87,7 @@ pub struct MasterConfig {
     /// The tasks as the agent on the same node reports them.
     pub local_state: Option<LocalStateSource>,
     pub settings: OwnSettings,
+    pub start: NodeStart,
 }
 
 /// A running master.
@@ -136,6 +139,8 @@ impl Master {
         }
         bootstrap_cluster(&config, &store, &consensus).await?;
 
+        let journal = Arc::new(Journal::open(&config.data_dir, &local_id, store.clock().clone()));
+        journal.record(Record::new(Activity::NodeStarted(config.start)).on(&config.name));
         let stop = CancellationToken::new();
         let leadership = consensus.leadership();
         let directory = config.links.directory().clone();
@@ -157,7 +162,9 @@ impl Master {
             leadership.clone(),
             directory.clone(),
         );
-        let dispatcher = dispatcher.with_authority(authority.clone(), callers.clone());
+        let dispatcher = dispatcher
+            .with_authority(authority.clone(), callers.clone())
+            .with_journal(journal.clone());
         let dispatcher = Arc::new(dispatcher.with_links(config.links.clone(), local_id.clone()));
         let membership: Arc<dyn Membership> = Arc::new(Members(consensus.clone()));
         let administration = Arc::new(Administration {
@@ -198,6 +205,7 @@ impl Master {
             connected: connected(dispatcher.clone(), peers.clone()),
         });
         let peer_server = Arc::new(PeerServer {
+            journal: journal.clone(),
             store: store.clone(),
             consensus: consensus.clone(),
             vault: vault.clone(),
@@ -238,6 +246,8 @@ impl Master {
             ca: authority.clone(),
             acme: acme.clone(),
             hub: hub.clone(),
+            journal: journal.clone(),
+            name: config.name.clone(),
             address: format!("{}:{}", config.api.hostname, config.listeners.http().port()),
         };
         let dismissal = config.endpoint.dismissal();
@@ -250,6 +260,7 @@ impl Master {
         };
         let automatic_backups = AutomaticBackups::of(&config.data_dir, &key);
         let mut tasks = vec![
+            tokio::spawn(journal.clone().run(stop.clone())),
             tokio::spawn(automatic_backups.run(backups.clone(), store.clone(), stop.clone())),
             tokio::spawn(events::relay(hub.clone(), store.events(), stop.clone())),
             tokio::spawn(leader_loops.run(stop.clone())),
@@ -280,6 +291,7 @@ impl Master {
             gate: consensus.clone(),
             frameworks,
             events: hub,
+            journal,
             vault,
             certificates: Arc::new(move || acme.certificates()),
             token: Arc::new(move || tokens.token().ok().map(|token| token.to_string())),
@@ -522,6 +534,7 @@ async fn run_peer_tasks(
     });
     tokio::join!(
         announce,
+        stop.run_until_cancelled(peers.sync_journal(&server.journal, leadership.clone())),
         peers.greet(endpoint, leadership.clone(), stop.clone()),
         peers.sync_data_key(&server.store, &server.vault, consensus, leadership, stop.clone()),
     );

@@ -18,6 +18,7 @@ mod offline;
 mod peer_finder;
 mod relay;
 mod reset_identity;
+mod run_marker;
 mod uninstall;
 mod waiting;
 mod watchdog;
@@ -158,6 +159,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let state_source =
         local_state::state_source(agents.clone(), local_id.agent(), config.name.clone());
     directory.record(&local_id, role, local_connect_address(quic));
+    let start = run_marker::read(&config.data_dir);
     // The component that serves the API takes the listeners.
     let mut pending_api = Some((api, listeners));
     let master = match pending_api.take_if(|_| role != NodeRole::Agent) {
@@ -174,6 +176,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
                 levels: levels.clone(),
                 local_state: Some(state_source.clone()),
                 settings: config.of_master.clone(),
+                start: start.clone(),
             };
             Some(Arc::new(Master::start(config).await?))
         }
@@ -193,6 +196,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
                 links.clone(),
                 kv_server,
                 docker_server,
+                master.is_none().then_some(start),
             )
             .await?;
             // This cannot fail, because the cell is only set here.
@@ -229,6 +233,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         None
     };
     bootstrap::withdraw_candidacy_later(candidacy);
+    run_marker::mark_running(&config.data_dir);
     let mut banner = banner::up(&config, role, http, master.as_deref());
     if let Some(agent) = agents.get() {
         banner.extend(agent.check_failures().await.iter().map(banner::not_ready));
@@ -280,6 +285,9 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         master.stop().await;
     }
     endpoint.close().await;
+    if result.is_ok() {
+        run_marker::mark_stopped(&config.data_dir);
+    }
     if should_reexec {
         return Err(bootstrap::reexec());
     }

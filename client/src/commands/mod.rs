@@ -13,6 +13,7 @@ mod listings;
 mod node;
 mod os;
 mod terminal;
+mod time_arg;
 mod wait;
 mod workloads;
 
@@ -120,7 +121,13 @@ pub enum ClientCommand {
     /// Show live resource usage of nodes and apps
     #[command(visible_alias = "stats")]
     Top(diagnostics::top::TopArgs),
-    /// Stream cluster events
+    /// Stream cluster events, or list past ones
+    ///
+    /// Without options, streams Marathon's events as they happen. With --since or another filter, lists the
+    /// journal: exits, deployments, boots, elections, backups, alerts, and who changed what.
+    #[command(
+        after_help = "Examples:\n  bramble events --since 12h\n  bramble events shop --severity error\n  bramble events --user ann --since 2026-01-02"
+    )]
     Events(diagnostics::events::EventsArgs),
     /// Check the cluster for problems
     ///

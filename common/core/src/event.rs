@@ -185,6 +185,15 @@ pub enum Event {
     KeySpaceRemoved {
         space: SpaceId,
     },
+    /// A task of an app ended although it should run.
+    TaskExited {
+        app_id: AppId,
+        exit: Box<TaskExit>,
+    },
+    /// A scheduled backup has finished, completely unless there is an error.
+    BackupFinished {
+        error: Option<String>,
+    },
 }
 
 /// The reason why an assignment made from an offer was rejected by the state machine.

@@ -106,3 +106,5 @@ pub const PROJECTS: Feature = Feature(12);
 pub const NODE_LOSS: Feature = Feature(12);
 /// Cluster time catches up with the date by a command that keeps timers intact, and tokens expire by the date.
 pub const CORRECTED_DATES: Feature = Feature(12);
+/// Masters exchange their journals, and an app's history has its automatic rollbacks.
+pub const JOURNAL: Feature = Feature(12);

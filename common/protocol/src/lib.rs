@@ -8,6 +8,7 @@ pub mod etcd;
 pub mod executor;
 pub mod gateway;
 pub mod heartbeat;
+pub mod journal;
 pub mod json;
 pub mod kv;
 pub mod lines;

@@ -59,6 +59,9 @@ pub enum ToMaster {
         /// The generation of the assignments that the agent has.
         #[serde(default)]
         generation: u64,
+        /// Set for the first session of a node without a master, which has no journal.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        start: Option<crate::journal::NodeStart>,
     },
     /// The number of the service table that the gateway is using to route connections.
     #[serde(rename = "Serves")]

@@ -33,6 +33,16 @@ impl Api {
             alerts
         });
         alerts.extend(self.leader_state.alerts.current());
+        if let Some(error) =
+            self.control_plane.as_ref().and_then(|master| master.journal.write_error())
+        {
+            let what = format!("it cannot write the journal: {error}");
+            alerts.push(self.own_subject().alert(
+                AlertKind::Storage,
+                what,
+                "free space on its data disk, or check that disk",
+            ));
+        }
         alerts.sort_by_key(|alert| alert.kind.scope());
         alerts
     }
@@ -47,8 +57,12 @@ impl Api {
         }
     }
 
+    fn own_subject(&self) -> AlertSubject {
+        AlertSubject::Node { id: self.node_id.agent(), name: self.name.clone() }
+    }
+
     async fn outage(&self) -> Alert {
-        let node = AlertSubject::Node { id: self.node_id.agent(), name: self.name.clone() };
+        let node = self.own_subject();
         let Some(rejection) = self.dismissal() else {
             let reason = self.no_leader_reason().await;
             let is_alive =

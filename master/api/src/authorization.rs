@@ -290,7 +290,7 @@ pub(super) fn permit_task(call: &RequestContext, task: &TaskId) -> Result<(), Ap
 }
 
 /// Returns the path of the app that a task id belongs to.
-fn app_of(task: &str) -> String {
+pub(super) fn app_of(task: &str) -> String {
     let app = task.split_once(".instance-").map(|(app, _)| app.replace('_', "/"));
     format!("/{}", app.as_deref().unwrap_or(task))
 }
@@ -328,7 +328,7 @@ fn names_task(target: &RouteMatch) -> bool {
 }
 
 /// Returns the path of the resource that a request targets.
-fn target_path(target: &RouteMatch) -> String {
+pub(super) fn target_path(target: &RouteMatch) -> String {
     let text = target.params.first();
     let path_contains =
         |kinds: &[&str]| kinds.iter().any(|kind| target.resource.path.contains(kind));

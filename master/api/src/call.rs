@@ -125,6 +125,7 @@ pub(crate) struct RequestContext {
     /// Cancelling this token closes the client's connection immediately.
     pub(crate) hangup: CancellationToken,
     pub(crate) access: Access,
+    pub(crate) audit: crate::audit::AuditNotes,
     /// The `Warning` headers of a successful response.
     pub(super) warnings: Arc<OnceLock<Vec<http::HeaderValue>>>,
 }

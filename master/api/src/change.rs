@@ -5,7 +5,7 @@ use super::call::RequestContext;
 use super::error::ApiError;
 use super::limits::PROPOSE_TIMEOUT;
 use super::transport::reply::{self, DEPLOYMENT_HEADER, Reply};
-use super::{admission, authorization, warnings};
+use super::{admission, audit, authorization, warnings};
 use bramble_core::command::{AppChange, Command, Requester};
 use bramble_core::deploy::INSTANCES_PER_COMMAND_MAX;
 use bramble_core::event::Event;
@@ -53,8 +53,10 @@ pub(crate) async fn commit_for(
         user: call.principal.user().map(|login| login.name.clone()),
         of_one_app: single_app,
     };
-    Ok(with_propose_timeout(call.api().master()?.propose.propose_for(command, Some(requester)))
-        .await??)
+    let proposing = call.api().master()?.propose.propose_for(command, Some(requester));
+    let committed = with_propose_timeout(proposing).await??;
+    audit::record_deployments(call, &committed.events);
+    Ok(committed)
 }
 
 /// Waits for a proposal, with a timeout.

@@ -1,6 +1,7 @@
 //! The request pipeline: access check, limits, routing, handler and common headers, in that order.
 
 use super::access::{self, Peer};
+use super::audit::AuditGuard;
 use super::edit_locks::EditLocks;
 use super::endpoint::{self, RouteMatch};
 use super::error::ApiError;
@@ -24,7 +25,7 @@ use axum::extract;
 use bramble_core::model::TaskId;
 use bramble_net::CloseReason;
 use bramble_protocol::mesos::TASK_HEADER;
-use bramble_protocol::operations::{PathBehavior, ResponseFormat};
+use bramble_protocol::operations::{Endpoint, PathBehavior, ResponseFormat};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -42,7 +43,6 @@ pub(crate) fn router(
     http: SocketAddr,
     shutdown: CancellationToken,
 ) -> Router {
-    let web_ui = web_ui::WebUi::start(&api.store, shutdown.clone());
     let shared = Shared {
         api,
         open_api: config.open_api,
@@ -54,7 +54,7 @@ pub(crate) fn router(
         settings: config.settings.clone(),
         usage_source: config.measured.clone(),
         bind_paths: config.bind_paths.clone(),
-        web_ui,
+        web_ui: <_>::default(),
         hostname: config.hostname.clone(),
         port: http.port(),
         started: Instant::now(),
@@ -179,6 +179,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         hangup: hangup.0,
         access: Access::new(&shared.shutdown),
         warnings: Arc::default(),
+        audit: <_>::default(),
         method: parts.method,
         headers: parts.headers,
     };
@@ -241,18 +242,10 @@ pub(crate) async fn serve_locally(
                 }
                 _ => call,
             };
-            let filtered = authorization::check(endpoint.requirement, target, call)?;
-            let call = filtered.as_ref().unwrap_or(call);
-            if endpoint.format == ResponseFormat::Json {
-                accept::require_json_accepted(&call.headers)?;
-            }
-            let handler = handlers::of(endpoint).ok_or(ApiError::NoRoute)?;
-            handler(call, &target.params, content).await.map(|mut reply| {
-                for warning in warnings::of_query(endpoint, &call.query) {
-                    reply.headers_mut().append(header::WARNING, warning);
-                }
-                reply
-            })
+            let audit = AuditGuard::begin(call, target, endpoint);
+            let result = authorize_and_handle(endpoint, target, call, content).await;
+            audit.finish(&result);
+            result
         }
         None => Err(ApiError::MethodNotAllowed),
     };
@@ -269,6 +262,26 @@ pub(crate) async fn serve_locally(
         }
         other => other,
     }
+}
+
+async fn authorize_and_handle(
+    endpoint: &Endpoint,
+    target: &RouteMatch,
+    call: &RequestContext,
+    content: Content,
+) -> Result<Reply, ApiError> {
+    let filtered = authorization::check(endpoint.requirement, target, call)?;
+    let call = filtered.as_ref().unwrap_or(call);
+    if endpoint.format == ResponseFormat::Json {
+        accept::require_json_accepted(&call.headers)?;
+    }
+    let handler = handlers::of(endpoint).ok_or(ApiError::NoRoute)?;
+    handler(call, &target.params, content).await.map(|mut reply| {
+        for warning in warnings::of_query(endpoint, &call.query) {
+            reply.headers_mut().append(header::WARNING, warning);
+        }
+        reply
+    })
 }
 
 /// Returns whether the method is read-only. HEAD is handled as a GET whose body hyper omits.

@@ -52,6 +52,7 @@ handlers! {
     BindPaths => |call, op, content| native::bind_paths(call, &op.group, content.body).await,
     ExplainApp => |call, op, _| native::why(call, &app_id(&op.app)).await,
     GetHistory => |call, op, _| native::history(call, &app_id(&op.app)),
+    ListEvents => |call, op, _| native::events::list(call, op).await,
     WakeApp => |call, op, _| native::wake(call, &app_id(&op.app)).await,
     ListExitedTasks => |call, _, _| Ok(native::ended(call)),
     GetTaskLogs => |call, op, _| native::logs(call, &op).await,

@@ -8,6 +8,7 @@ mod access;
 mod admission;
 mod alerts;
 pub mod artifact_store;
+mod audit;
 mod authorization;
 mod call;
 mod change;
@@ -52,6 +53,7 @@ use bramble_master::backup::BackupSource;
 use bramble_master::callers::Callers;
 use bramble_master::events::Hub;
 use bramble_master::frameworks::Frameworks;
+use bramble_master::journal::Journal;
 use bramble_master::leader::{Leader, LeaderState};
 use bramble_master::masters::{Masters, Relayed};
 use bramble_master::membership::administration::Administration;
@@ -175,6 +177,7 @@ pub struct ControlPlane {
     pub gate: Arc<dyn ReadGate>,
     pub frameworks: Arc<Frameworks>,
     pub events: Arc<Hub>,
+    pub journal: Arc<Journal>,
     pub vault: Arc<Vault>,
     pub certificates: CertificateSource,
     pub token: TokenSource,

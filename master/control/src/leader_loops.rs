@@ -5,7 +5,9 @@ use crate::consensus::Consensus;
 use crate::control::{self, Control};
 use crate::dispatcher::Dispatcher;
 use crate::events::{self, Hub};
+use crate::journal::Journal;
 use crate::membership::authority::Authority;
+use bramble_protocol::journal::{Activity, Record};
 use bramble_protocol::rest::event::EventBody;
 use std::sync::Arc;
 use tokio::task::JoinHandle;
@@ -18,6 +20,9 @@ pub struct LeaderLoops {
     pub ca: Arc<Authority>,
     pub acme: Arc<Acme>,
     pub hub: Arc<Hub>,
+    pub journal: Arc<Journal>,
+    /// This node's name.
+    pub name: String,
     /// The `host:port` of this master's API, for the event that announces the leader.
     pub address: String,
 }
@@ -35,10 +40,13 @@ impl LeaderLoops {
                 },
             };
             let term = stop.child_token();
+            self.journal.record(Record::new(Activity::LeaderElected).on(&self.name));
+            let changes = self.control.store.events();
             let loops = self.begin(&term);
             events::announce_leader(&self.hub, &self.control.store, &self.address);
             tokio::select! {
                 () = stop.cancelled() => {}
+                () = self.journal.record_changes(&self.control.store, changes) => {}
                 // A new term means that this master briefly lost leadership.
                 _ = leadership.wait_for(|current| !current.is_leader || current.term != leader_term) => {}
             }

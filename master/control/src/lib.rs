@@ -16,6 +16,7 @@ pub mod events;
 pub mod frameworks;
 pub mod image_copies;
 pub mod image_updates;
+pub mod journal;
 pub mod key_watchers;
 pub mod kv;
 pub mod leader;

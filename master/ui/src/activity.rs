@@ -1,83 +1,68 @@
-//! Recent events as sentences, from the history in the state and from transitions.
+//! The journal's entries as sentences.
 
 use crate::components::{Tone, empty, icon, time};
-use crate::context::Context;
-use crate::transitions::TransitionKind;
+use crate::context::{Context, Request};
+use crate::texts::Language;
 use crate::{links, reasons};
-use bramble_core::model::{
-    AgentId, AppId, AuditEntry, AuditRecord, JobName, Node, Outcome, PastRun, Role, TaskExit, Time,
-    Trigger,
+use bramble_core::model::{AppId, Outcome, State};
+use bramble_protocol::journal::{
+    Activity, Actor, JournalEntry, JournalFilter, NodeStart, Record, Severity, StartCause,
 };
 use maud::{Markup, html};
-use std::cmp::Reverse;
 
-#[derive(Clone, Copy)]
-pub enum Entry<'a> {
-    Change(&'a AppId, &'a AuditRecord),
-    Exit(&'a AppId, &'a TaskExit),
-    Run(&'a JobName, &'a PastRun),
-    Joined(&'a Node),
-    Transition(&'a TransitionKind),
-}
+/// The number of entries on the overview, on an app's page, and on the Events page.
+const OVERVIEW_MAX: usize = 6;
+const APP_MAX: usize = 100;
+const PAGE_MAX: usize = 1000;
 
-impl<'a> Entry<'a> {
-    pub fn app(self) -> Option<&'a AppId> {
-        match self {
-            Entry::Change(id, _)
-            | Entry::Exit(id, _)
-            | Entry::Transition(
-                TransitionKind::AppRemoved(id)
-                | TransitionKind::Deployed(id, _)
-                | TransitionKind::TimedOut(id)
-                | TransitionKind::Health { app: id, .. },
-            ) => Some(id),
-            _ => None,
+/// Returns the filter and the number of the entries that a page shows, if any.
+pub fn events_query(request: Request<'_>) -> Option<(JournalFilter, usize)> {
+    let parameter =
+        |name| Some(request.get(name).trim().to_string()).filter(|text| !text.is_empty());
+    let all = JournalFilter::default();
+    match request.segments() {
+        ("", "") => Some((all, OVERVIEW_MAX)),
+        ("apps", id) if request.get("tab") == "events" => {
+            Some((JournalFilter { app: Some(id.into()), ..all }, APP_MAX))
         }
+        ("events", "") => {
+            let severity = request.get("severity").parse().unwrap_or_default();
+            Some((
+                JournalFilter { text: parameter("q"), user: parameter("user"), severity, ..all },
+                PAGE_MAX,
+            ))
+        }
+        _ => None,
     }
 }
 
-/// Returns up to `limit` of the selected events that the user may see, newest first.
-pub fn recent<'a>(
-    context: &Context<'a>,
-    limit: usize,
-    is_selected: impl Fn(Entry<'a>) -> bool,
-) -> Vec<(Time, Entry<'a>)> {
-    let state = context.state;
-    let is_visible = |entry: Entry<'_>| {
-        entry.app().is_none_or(|id| context.request.may(Role::View, id.as_str()))
-    };
-    // Among events with the same time, a deployment's end must be listed before its start.
-    let transitions = context.snapshot.transitions.iter().rev();
-    let transitions =
-        transitions.map(|transition| (transition.at, Entry::Transition(&transition.kind)));
-    let apps = state.apps.iter().flat_map(|(id, record)| {
-        let changes = record.notes.iter().rev().map(move |note| (note.at, Entry::Change(id, note)));
-        changes.chain(record.exits.iter().map(move |exit| (exit.at, Entry::Exit(id, exit))))
-    });
-    let jobs = state.jobs.iter().filter(|(_, record)| record.job.trigger != Trigger::Single);
-    let runs = jobs.flat_map(|(name, record)| {
-        record.runs.iter().map(move |run| (run.ended, Entry::Run(name, run)))
-    });
-    // The node that created the cluster has no admission time.
-    let nodes = state.nodes.values().filter(|node| node.admitted_at != Time::default());
-    let nodes = nodes.map(|node| (node.admitted_at, Entry::Joined(node)));
-    let all =
-        transitions.filter(|(_, entry)| is_visible(*entry)).chain(apps).chain(runs).chain(nodes);
-    let mut all: Vec<_> = all.filter(|(_, entry)| is_selected(*entry)).collect();
-    all.sort_by_key(|(at, _)| Reverse(*at));
-    all.truncate(limit);
-    all
+/// Returns the name of a record's app or job, and its sentence in English.
+pub fn event_text(state: &State, record: &Record) -> (Option<String>, String) {
+    let t = Language::English;
+    let name = workload(record).map(|path| links::workload(state, path).0);
+    (name, format!("{} {}", subject(t, state, record).0, predicate(t, record)))
 }
 
-pub fn list(context: &Context<'_>, events: &[(Time, Entry<'_>)]) -> Markup {
+pub(crate) fn list(context: &Context<'_>, entries: &[JournalEntry]) -> Markup {
+    let t = context.t;
+    let existing_app =
+        |record: &Record| record.path.clone().filter(|id| context.state.apps.contains_key(id));
     html! {
-        @if events.is_empty() { (empty(context.t.no_events(), "", html! {})) } @else {
+        @if entries.is_empty() { (empty(t.no_events(), "", html! {})) } @else {
             ol.card.list.events {
-                @for (at, entry) in events {
-                    @let (tone, subject, sentence) = describe(context, *entry);
+                @for JournalEntry { date, count, record } in entries {
+                    @let tone = tone(&record.activity);
+                    @let (name, url) = subject(t, context.state, record);
                     li {
-                        (time::clock(*at)) span.state.(tone.class()) { (icon(tone.class())) }
-                        p { (subject) " " (sentence) }
+                        (time::clock(*date)) span.state.(tone.class()) { (icon(tone.class())) }
+                        p {
+                            @match url { Some(url) => a href=(url) { (name) }, None => b { (name) } }
+                            " " (predicate(t, record))
+                            @if *count > 1 { " " span.badge.off { (count) "×" } }
+                            @if let (Activity::TaskExited { task, .. }, Some(app)) = (&record.activity, existing_app(record)) {
+                                " " a href=(links::output_url(&app, task)) { (t.view_output()) }
+                            }
+                        }
                     }
                 }
             }
@@ -85,89 +70,109 @@ pub fn list(context: &Context<'_>, events: &[(Time, Entry<'_>)]) -> Markup {
     }
 }
 
-/// Returns the name of an event's app, job or node.
-pub fn subject_name(context: &Context<'_>, entry: Entry<'_>) -> String {
-    match entry {
-        Entry::Run(name, _) => name.to_string(),
-        Entry::Joined(Node { name, .. }) | Entry::Transition(TransitionKind::NodeRemoved(name)) => {
-            name.clone()
-        }
-        Entry::Transition(TransitionKind::Reachable(id, _) | TransitionKind::Draining(id, _)) => {
-            context.state.agent_name(id)
-        }
-        _ => entry.app().map(ToString::to_string).unwrap_or_default(),
+fn tone(activity: &Activity) -> Tone {
+    match (activity.severity(), activity) {
+        (Severity::Error, _) => Tone::Bad,
+        (Severity::Warning, _) => Tone::Warn,
+        (
+            _,
+            Activity::Deployed
+            | Activity::RolledBack
+            | Activity::DrainStarted
+            | Activity::Autoscaled { .. },
+        ) => Tone::Busy,
+        (
+            _,
+            Activity::Deleted
+            | Activity::NodeRemoved
+            | Activity::Request { .. }
+            | Activity::LoggedIn
+            | Activity::TaskExited { .. }
+            | Activity::RunEnded { outcome: Outcome::Killed | Outcome::Unreported, .. },
+        ) => Tone::Off,
+        _ => Tone::Ok,
     }
 }
 
-fn describe(context: &Context<'_>, entry: Entry<'_>) -> (Tone, Markup, String) {
-    let (t, state, name) = (context.t, context.state, subject_name(context, entry));
-    let node = |id: &AgentId| state.agents.contains_key(id).then(|| links::node_url(id.as_str()));
-    let url = match entry {
-        Entry::Run(..) => Some(links::job_url(&name)),
-        Entry::Joined(joined) => node(&joined.id.agent()),
-        Entry::Transition(TransitionKind::Reachable(id, _) | TransitionKind::Draining(id, _)) => {
-            node(id)
-        }
-        _ => entry.app().filter(|id| state.apps.contains_key(*id)).map(|_| links::app_url(&name)),
-    };
-    let (tone, sentence) = match entry {
-        Entry::Change(_, note) => (Tone::Busy, change(context, note)),
-        Entry::Exit(_, exit) => (
-            Tone::Bad,
-            t.event_exit(&exit.host, reasons::exit_label(t, exit.reason, exit.exit_code)),
-        ),
-        Entry::Run(_, run) => {
-            let took = t.duration(run.ended.since_ms(run.started.unwrap_or(run.ended)));
-            match run.outcome {
-                Outcome::Succeeded => (Tone::Ok, t.event_run_succeeded(took)),
-                Outcome::Failed => (
-                    Tone::Bad,
-                    t.event_run_failed(reasons::exit_label(t, run.reason, run.exit_code)),
-                ),
-                Outcome::Killed => (Tone::Off, t.event_run_stopped().into()),
-                Outcome::Unknown | Outcome::Unreported => {
-                    (Tone::Warn, t.event_run_unknown().into())
-                }
-            }
-        }
-        Entry::Joined(_) => (Tone::Ok, t.event_joined().into()),
-        Entry::Transition(kind) => transition(context, kind),
-    };
-    (
-        tone,
-        html! { @match url { Some(url) => a href=(url) { (name) }, None => b { (name) } } },
-        sentence,
-    )
+fn workload(record: &Record) -> Option<&AppId> {
+    record.path.as_ref().filter(|path| path.as_str() != "/")
 }
 
-fn change(context: &Context<'_>, note: &AuditRecord) -> String {
-    let t = context.t;
-    let user = note.user.as_deref().unwrap_or(t.local_user());
-    let user = if note.from.is_empty() { user.into() } else { format!("{user} ({})", note.from) };
-    match &note.entry {
-        AuditEntry::Deployed => t.event_deployed(user),
-        AuditEntry::RolledBack => t.event_rolled_back(user),
-        AuditEntry::Promoted => t.event_promoted(user),
-        AuditEntry::Stopped { tasks } => t.event_stopped(tasks, user),
-        AuditEntry::Scaled { before, instances, reason } => {
-            t.event_scaled(before, instances, reason)
+/// Returns the name with which the sentence begins, and the URL of its page if that exists.
+fn subject(t: Language, state: &State, record: &Record) -> (String, Option<String>) {
+    match (&record.activity, workload(record), &record.node) {
+        (Activity::Request { .. } | Activity::LoggedIn | Activity::LoginRefused, ..) => {
+            (actor(t, record), None)
         }
+        (_, Some(path), _) => {
+            let (name, url) = links::workload(state, path);
+            (name, (state.apps.contains_key(path) || !path.owner().is_app()).then_some(url))
+        }
+        (_, _, Some(node)) => {
+            let agent = state.agents.values().find(|agent| agent.name == *node);
+            (node.clone(), agent.map(|agent| links::node_url(agent.id.as_str())))
+        }
+        (Activity::AlertRaised { key, .. } | Activity::AlertEnded { key }, ..) => {
+            (key.subject.clone(), None)
+        }
+        _ => (t.backup().into(), None),
     }
 }
 
-fn transition(context: &Context<'_>, kind: &TransitionKind) -> (Tone, String) {
-    let t = context.t;
-    match kind {
-        TransitionKind::Reachable(_, true) => (Tone::Ok, t.event_online().into()),
-        TransitionKind::Reachable(_, false) => (Tone::Bad, t.event_offline().into()),
-        TransitionKind::Draining(_, true) => (Tone::Busy, t.event_draining().into()),
-        TransitionKind::Draining(_, false) => (Tone::Ok, t.event_undrained().into()),
-        TransitionKind::NodeRemoved(_) => (Tone::Off, t.event_node_removed().into()),
-        TransitionKind::AppRemoved(_) => (Tone::Off, t.event_deleted().into()),
-        TransitionKind::Deployed(_, 0) => (Tone::Ok, t.event_finished().into()),
-        TransitionKind::Deployed(_, others) => (Tone::Ok, t.event_finished_with(others)),
-        TransitionKind::TimedOut(_) => (Tone::Warn, t.event_timed_out().into()),
-        TransitionKind::Health { host, healthy: true, .. } => (Tone::Ok, t.event_healthy(host)),
-        TransitionKind::Health { host, .. } => (Tone::Warn, t.event_unhealthy(host)),
+/// For example `ann (token ci, 10.0.0.7)` or `local user (pi-2)`.
+fn actor(t: Language, record: &Record) -> String {
+    let Actor { user, token, address } = record.actor.clone().unwrap_or_default();
+    let is_local = address.as_deref().is_none_or(|address| ["127.0.0.1", "::1"].contains(&address));
+    let place = record.node.clone().filter(|_| is_local).or(address);
+    let details = Vec::from_iter(token.map(|name| t.with_token(name)).into_iter().chain(place));
+    let name =
+        user.as_deref().unwrap_or(if is_local { t.local_user() } else { t.anonymous_user() });
+    format!("{name} ({})", details.join(", "))
+}
+
+fn predicate(t: Language, record: &Record) -> String {
+    let node = record.node.as_deref().unwrap_or_default();
+    match &record.activity {
+        Activity::NodeStarted(NodeStart { cause, version }) => match cause {
+            StartCause::Start => t.event_started(version),
+            StartCause::Boot => t.event_booted(version),
+            StartCause::Crash => t.event_crashed(version),
+            StartCause::PowerLoss => t.event_power_lost(version),
+        },
+        Activity::NodeJoined => t.event_joined().into(),
+        Activity::NodeRemoved => t.event_node_removed().into(),
+        Activity::NodeOffline => t.event_offline().into(),
+        Activity::NodeOnline => t.event_online().into(),
+        Activity::DrainStarted => t.event_draining().into(),
+        Activity::DrainEnded => t.event_undrained().into(),
+        Activity::LeaderElected => t.event_elected().into(),
+        Activity::BackupFinished => t.event_completed().into(),
+        Activity::BackupFailed { error } => t.event_run_failed(error),
+        Activity::AlertRaised { key, what } => t.event_alert_raised(&key.kind, what),
+        Activity::AlertEnded { key } => t.event_alert_ended(&key.kind),
+        Activity::DeploymentFinished => t.event_finished().into(),
+        Activity::DeploymentTimedOut => t.event_timed_out().into(),
+        Activity::Autoscaled { before, after, reason } => t.event_scaled(before, after, reason),
+        exit @ Activity::TaskExited { .. } if exit.severity() == Severity::Info => {
+            t.event_exited(node)
+        }
+        Activity::TaskExited { code, reason, .. } => {
+            t.event_exit(node, reasons::exit_label(t, *reason, *code))
+        }
+        Activity::TaskHealthy => t.event_healthy(node),
+        Activity::TaskUnhealthy => t.event_unhealthy(node),
+        Activity::RunEnded { outcome, duration_ms, code, reason } => match outcome {
+            Outcome::Succeeded => t.event_run_succeeded(t.duration(*duration_ms)),
+            Outcome::Failed => t.event_run_failed(reasons::exit_label(t, *reason, *code)),
+            Outcome::Killed => t.event_run_stopped().into(),
+            Outcome::Unknown | Outcome::Unreported => t.event_run_unknown().into(),
+        },
+        Activity::Deployed => t.event_deployed(actor(t, record)),
+        Activity::RolledBack => t.event_rolled_back(actor(t, record)),
+        Activity::Deleted => t.event_deleted(actor(t, record)),
+        Activity::Request { line, status: Some(status) } => t.event_request(line, status),
+        Activity::Request { line, status: None } => t.event_request_abandoned(line),
+        Activity::LoggedIn => t.event_logged_in().into(),
+        Activity::LoginRefused => t.event_login_refused().into(),
     }
 }

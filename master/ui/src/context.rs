@@ -2,16 +2,16 @@
 
 use crate::links;
 use crate::texts::Language;
-use crate::transitions::Transition;
 use bramble_core::alerts::Alert;
 use bramble_core::condition::{self, Health};
 use bramble_core::model::{
     Agent, AgentId, AppId, InstanceId, NodeId, Offer, Permissions, Role, State, Time, Vitals,
     role_at,
 };
+use bramble_protocol::journal::JournalEntry;
 use bramble_protocol::native::{FrameworkView, NetworkView, RoleView, VolumeView};
 use maud::Markup;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 /// The cluster data that a page is rendered from.
 #[derive(Clone, Copy)]
@@ -27,8 +27,8 @@ pub struct ClusterSnapshot<'a> {
     /// The active alerts that the user may see.
     pub alerts: &'a [Alert],
     pub usage: &'a Usage,
-    /// Recent changes that the state does not record, oldest first.
-    pub transitions: &'a VecDeque<Transition>,
+    /// The result of [`crate::events_query`], newest first.
+    pub events: &'a [JournalEntry],
     /// Required only for the Networks view.
     pub networks: &'a [NetworkView],
     /// Required only for the views of volumes.

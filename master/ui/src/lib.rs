@@ -16,14 +16,13 @@ mod login;
 pub mod parts;
 mod reasons;
 mod texts;
-mod transitions;
 mod views;
 
+pub use activity::{event_text, events_query};
 pub use context::{ClusterSnapshot, DiskUsage, Query, Request, Usage, Used};
 pub use format::instance as instance_name;
 pub use login::{LoginError, LoginForm, LoginStage, continue_to_https, login};
 pub use texts::Language;
-pub use transitions::Transition;
 
 use bramble_core::model::{AgentId, AppId, JobName, Role};
 use context::{Context, View};

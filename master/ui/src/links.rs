@@ -1,6 +1,6 @@
 //! URLs of pages, and links to them.
 
-use bramble_core::model::{AgentId, AppId, FrameworkId, JobName, OwnerId, State};
+use bramble_core::model::{AgentId, AppId, FrameworkId, JobName, OwnerId, State, TaskId};
 use bramble_protocol::operations::Route;
 pub use bramble_protocol::operations::path::encode;
 use maud::{Markup, html};
@@ -29,6 +29,11 @@ pub fn app_url(id: &str) -> String {
 
 pub fn logs_url(id: &str, instance: &str) -> String {
     with_query(app_url(id), [("tab", "logs"), ("instance", instance)])
+}
+
+/// The log viewer of an app, with the output of one task.
+pub fn output_url(app: &AppId, task: &TaskId) -> String {
+    with_query(app_url(app.as_str()), [("tab", "logs"), ("task", task.as_str())])
 }
 
 pub fn edit_url(id: &str) -> String {

@@ -20,6 +20,7 @@ mod formation;
 mod framework_results;
 mod frameworks;
 mod jobs;
+mod journal;
 mod kv;
 mod leaders;
 mod logins;

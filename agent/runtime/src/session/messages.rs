@@ -13,6 +13,7 @@ use crate::volumes::Volumes;
 use bramble_core::lease::{LEASE_MS, LEASE_RENEW_MS};
 use bramble_core::model::{AdvertisedAddress, Agent, VolumeId};
 use bramble_net::{Directory, Endpoint, FrameError, read_chunked, read_frame, write_frame};
+use bramble_protocol::journal::NodeStart;
 use bramble_protocol::message::{HeldImage, ToAgent, ToMaster};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,6 +37,7 @@ pub(super) async fn handshake(
     agent: &Agent,
     (incarnation, gateway): (u64, Option<&Gateway>),
     generation: u64,
+    start: Option<NodeStart>,
     send: &mut (impl AsyncWrite + Unpin),
     receive: &mut (impl AsyncRead + Unpin),
 ) -> Result<(), SessionError> {
@@ -46,6 +48,7 @@ pub(super) async fn handshake(
         serves: gateway.is_some_and(Gateway::routes_services),
         table: gateway.and_then(Gateway::table_digest),
         generation,
+        start,
     };
     write_frame(send, &hello).await?;
     let response = tokio::time::timeout(HANDSHAKE_TIMEOUT, read_frame(receive));

@@ -26,7 +26,7 @@ pub async fn run_session(
 ) -> Result<(), SessionError> {
     let generation = reconciling.allocated.borrow().generation;
     // The simulation does not distinguish between process incarnations of a node.
-    messages::handshake(agent, (0, None), generation, &mut send, &mut receive).await?;
+    messages::handshake(agent, (0, None), generation, None, &mut send, &mut receive).await?;
     welcomed();
     reconciling.set_connected(true).await;
     // The simulation has no images.

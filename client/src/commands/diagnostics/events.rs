@@ -17,11 +17,16 @@ const SUBJECTS: [&str; 7] =
 
 #[derive(Args, Clone, Debug)]
 pub struct EventsArgs {
-    /// Only show events for this app
+    /// Only show events for this app. The journal also accepts a group or a job
     app: Option<String>,
+    #[command(flatten)]
+    journal: Option<super::journal::JournalArgs>,
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: EventsArgs) -> Result<u8> {
+    if let Some(filters) = args.journal {
+        return super::journal::run(client, global, args.app, filters).await;
+    }
     let mut response = open(client).await?;
     loop {
         if !print_events(response, global, &args).await? {

@@ -2,6 +2,7 @@
 
 pub(super) mod doctor;
 pub(super) mod events;
+mod journal;
 pub(super) mod support;
 pub(super) mod top;
 pub(super) mod why;

@@ -4,14 +4,13 @@ use crate::api::{Client, with_retries};
 use crate::output::{Stream, note, write_to};
 use anyhow::{Context, Result};
 use bramble_core::model::Time;
-use bramble_core::units::parse_duration;
 use bramble_protocol::lines::LinePrefixer;
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use clap::Args;
 use http_body_util::BodyExt;
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 /// Poll interval for new tasks while following an app's output.
@@ -54,7 +53,7 @@ pub struct LogOptions {
     /// Show only lines since a relative duration (10m, 1h30m), a date (2026-01-02), an RFC 3339
     /// timestamp (2026-01-02T15:04:05Z) or a Unix timestamp. A date or time without an offset is in
     /// UTC
-    #[arg(long, value_name = "TIME", value_parser = |text: &str| parse_since(text, now()))]
+    #[arg(long, value_name = "TIME", value_parser = crate::commands::time_arg::parse)]
     since: Option<Time>,
     /// Prefix each line with the time at which it was written, in UTC
     ///
@@ -73,30 +72,11 @@ impl LogsArgs {
     }
 }
 
-fn now() -> Time {
-    Time(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64)
-}
-
 fn parse_tail(text: &str) -> Result<u32, String> {
     match text {
         "all" => Ok(TAIL_ALL),
         _ => text.parse().map_err(|_| "expected a number of lines or `all`".into()),
     }
-}
-
-fn parse_since(text: &str, now: Time) -> Result<Time, String> {
-    // Try each suffix to turn a date, or a time without seconds or an offset, into a full
-    // timestamp.
-    let absolute = ["", "Z", ":00Z", "T00:00:00Z"]
-        .into_iter()
-        .find_map(|suffix| timestamp::parse(&format!("{text}{suffix}")));
-    let unix = text.parse::<u32>().ok().map(|seconds| Time(u64::from(seconds) * 1000));
-    let relative = parse_duration(text)
-        .and_then(|ago| Some(Time(now.0.saturating_sub(ago.as_millis().try_into().ok()?))));
-    absolute.or(unix).or(relative).ok_or_else(|| {
-        "expected a duration such as 10m or 1h30m, or a timestamp such as 2026-01-02T15:04:05Z"
-            .into()
-    })
 }
 
 /// Follows a task's standard output and standard error until the task exits.
@@ -319,27 +299,6 @@ mod tests {
             ("pair.instance-7f3a1c99-0.side.1", "pair.7f3a1c.side | "),
         ] {
             assert_eq!(prefix(task), expected);
-        }
-    }
-
-    #[test]
-    fn since_accepts_durations_and_timestamps() {
-        let now = Time(200_000_000);
-        for (text, ms) in [
-            ("90s", 199_910_000),
-            ("1h30m", 194_600_000),
-            ("9d", 0),
-            ("86400", 86_400_000),
-            ("1970-01-02", 86_400_000),
-            ("1970-01-02T00:01", 86_460_000),
-            ("1970-01-02T00:00:01.5", 86_401_500),
-            ("1970-01-02T02:00:00+02:00", 86_400_000),
-        ] {
-            assert_eq!(parse_since(text, now), Ok(Time(ms)), "{text}");
-        }
-        for text in ["", "m", "10x", "1h30", "-5m", "yesterday", "99999999999999999d", "2026-13-01"]
-        {
-            assert!(parse_since(text, now).is_err(), "{text}");
         }
     }
 }

@@ -25,11 +25,13 @@ pub(super) fn change(state: &mut State, change: &BackupChange) -> Result<Vec<Eve
             backups.request.take_if(|current| Some(*current) == *request);
             backups.last_failure =
                 error.clone().map(|message| BackupFailure { at: state.now, message });
-            let Some(saved) = volumes else { return Ok(Vec::new()) };
-            backups.last_success = Some(*started_at);
-            for id in saved {
+            if volumes.is_some() {
+                backups.last_success = Some(*started_at);
+            }
+            for id in volumes.iter().flatten() {
                 state.volumes.update(id, |volume| volume.backed_up_at = Some(*started_at));
             }
+            return Ok(vec![Event::BackupFinished { error: error.clone() }]);
         }
         BackupChange::Restore { restore, records } => add_records(state, restore, records)?,
         BackupChange::Saved { started_at, directory, options, items } => {

@@ -2,13 +2,14 @@
 //! contract, section 8).
 
 use super::apps::{self, ChangeRequest, Unlocks};
+use super::audit;
 use crate::command::{AppChange, GroupChange, Rejection};
 use crate::deploy;
 use crate::event::Event;
 use crate::level;
 use crate::model::{
-    App, AppId, Deployment, DeploymentId, GroupId, GroupRecord, RollbackOf, RollbackReason,
-    RollbackRecord, RolloutKind, State, Time,
+    App, AppId, AuditEntry, AuditRecord, Deployment, DeploymentId, GroupId, GroupRecord,
+    RollbackOf, RollbackReason, RollbackRecord, RolloutKind, State, Time,
 };
 
 /// Rolls back deployment `id` with the new deployment `deployment_id`.
@@ -52,11 +53,20 @@ pub(super) fn roll_back(
         rollback_of: Some(rollback_of),
     };
     let (version, mut events) = apps::deploy_change(state, &request)?;
+    let is_automatic =
+        matches!(reason, RollbackReason::Overdue { .. }) && state.supports(level::JOURNAL);
     if state.supports(level::HISTORY) {
         for (id, version) in before {
             let (at, reason) = (state.now, reason.clone());
             if let Some(record) = state.apps.get_mut(&id) {
                 let new_version = record.app.version;
+                if is_automatic {
+                    let entry = AuditEntry::RolledBack;
+                    audit::add(
+                        &mut record.notes,
+                        AuditRecord { at: new_version, user: None, from: String::new(), entry },
+                    );
+                }
                 record.last_rollback =
                     Some(RollbackRecord { version, by: new_version, at, reason });
             }

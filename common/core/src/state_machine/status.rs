@@ -156,7 +156,7 @@ fn handle_exit(
     if !is_app {
         return events.extend(runs::task_terminated(state, id, task, status));
     }
-    record_failure(state, id, task, status);
+    record_failure(state, id, task, status, events);
     if let Some(record) = state.apps.get_mut(&app_id)
         && level::DOCKER_LIFECYCLE.is_in(state.level)
         && record.app.policy().has_docker_lifecycle()
@@ -231,7 +231,13 @@ fn delay_launch(
 
 /// Records a task failure for users. Marathon's `lastTaskFailure` is not set for tasks that
 /// finished or that a user stopped.
-fn record_failure(state: &mut State, id: &InstanceId, task: &Task, status: &TaskStatus) {
+fn record_failure(
+    state: &mut State,
+    id: &InstanceId,
+    task: &Task,
+    status: &TaskStatus,
+    events: &mut Vec<Event>,
+) {
     let (now, has_history) = (state.now, state.supports(level::HISTORY));
     let Some(instance) = state.instances.get(id) else { return };
     // A task with goal Running is killed only by its agent, and only for failing health checks.
@@ -268,6 +274,10 @@ fn record_failure(state: &mut State, id: &InstanceId, task: &Task, status: &Task
     };
     let Some(record) = record else { return };
     if has_history && should_run {
+        events.push(Event::TaskExited {
+            app_id: instance.app_id.clone(),
+            exit: Box::new(exit.clone()),
+        });
         record.record_exit(exit);
     }
     if !failed && !unhealthy {

@@ -39,6 +39,13 @@ operations! {
         /// List who changed an app
         GET GetHistory: View => 200 AppHistory;
     }
+    "/v1/bramble/events" () Leader {
+        /// List the latest matching entries of the journal, oldest first
+        GET ListEvents: View ?(
+            since: Option<String>, until: Option<String>, app: Option<String>, node: Option<String>,
+            user: Option<String>, severity: Option<String>, limit: Option<u32>
+        ) => 200 Vec<EventView>;
+    }
     "/v1/bramble/wake/{app+}" (app) Leader {
         /// Start an app that is scaled to zero
         POST WakeApp: Operate => 204 Empty;

@@ -31,7 +31,8 @@ operations! {
     "/ui/live/{path*}" (path) Leader { GET UiLive: Own Stream; }
     "/ui/logs/{app+}" (app) Leader {
         GET UiLogs: Own Stream ?(
-            instance: Option<String>, follow: bool, tail: Option<u32>, since: Option<String>, timestamps: bool
+            instance: Option<String>, task: Option<String>, follow: bool, tail: Option<u32>, since: Option<String>,
+            timestamps: bool
         );
     }
     "/ui/{path*}" (path) Leader { GET UiPage: Own Any; }

@@ -18,9 +18,10 @@ use super::endpoint::RouteMatch;
 use super::error::ApiError;
 use super::transport::query::Query;
 use super::transport::reply::Reply;
-use super::{endpoint, relay};
+use super::{audit, endpoint, relay};
 use crate::call::RequestContext;
 use bramble_core::model::{Permissions, State, TaskId, Time};
+use bramble_master::masters::LeaderRoute;
 use bramble_master::store::Store;
 use bramble_protocol::native::WhoAmI;
 use bramble_protocol::operations::{self as op, Operation};
@@ -99,10 +100,11 @@ pub(crate) async fn authenticate(
     // Trusted clients had full access before users existed, and keep it whatever credentials they
     // send.
     let trusted = shared.open_api || access::check(peer, method, headers, false, false).is_ok();
+    let is_follower = matches!(*shared.api.masters.leader_route().borrow(), LeaderRoute::Remote(_));
     match (shared.api.is_master(), trusted) {
         (false, true) => Ok(Principal::Trusted),
         (false, false) => Ok(Principal::Unverified),
-        (true, false) => match verify(shared, peer, &credentials).await {
+        (true, false) => match verify(shared, peer, &credentials, !is_follower).await {
             // A follower may not have applied a new token or password yet.
             Err(ApiError::InvalidCredentials) => {
                 let request = whoami_request(shared, peer, headers);
@@ -118,7 +120,7 @@ pub(crate) async fn authenticate(
         (true, true) if !shared.api.store.read(|state| credentials.could_match_user(state)) => {
             Ok(Principal::Trusted)
         }
-        (true, true) => Ok(verify(shared, Peer::Unix, &credentials)
+        (true, true) => Ok(verify(shared, Peer::Unix, &credentials, false)
             .await
             .map_or(Principal::Trusted, Principal::User)),
     }
@@ -139,7 +141,7 @@ pub(crate) async fn authenticate_forwarded(
         None => Ok(Principal::Trusted),
         Some(relay::UNCHECKED) => {
             let credentials = Credentials::of(headers).ok_or(ApiError::InvalidCredentials)?;
-            verify(shared, peer, &credentials).await.map(Principal::User)
+            verify(shared, peer, &credentials, true).await.map(Principal::User)
         }
         Some(name) if name.starts_with(relay::GUEST) => Ok(Principal::Guest(
             name.strip_prefix(relay::GUEST).filter(|task| !task.is_empty()).map(TaskId::new),
@@ -159,6 +161,16 @@ pub(crate) fn has_token_of(call: &RequestContext, name: &str) -> bool {
         Some(Credentials::Token(token)) => passwords::token_belongs_to(store, &token, name),
         _ => false,
     }
+}
+
+/// Returns the name of the token with which a user's request was made.
+pub(crate) fn token_name(call: &RequestContext) -> Option<String> {
+    let login = call.principal.user()?;
+    let hash = Credentials::of(&call.headers)?.token_hash()?;
+    call.shared.api.store.read(|state| {
+        let mut tokens = state.users.get(&login.name)?.tokens.iter();
+        tokens.find(|(_, token)| token.sha256 == hash).map(|(name, _)| name.clone())
+    })
 }
 
 /// How a user's request was authenticated.
@@ -246,10 +258,12 @@ impl Logins {
     }
 }
 
+/// `is_final` says whether a failure refuses the client, which the journal then records.
 async fn verify(
     shared: &Shared,
     peer: Peer,
     credentials: &Credentials,
+    is_final: bool,
 ) -> Result<Arc<Login>, ApiError> {
     let (logins, store) = (shared.logins.clone(), shared.api.store.clone());
     let mut name = logins.passwords.cached_user(&store, credentials);
@@ -262,6 +276,13 @@ async fn verify(
         name = check.await.map_err(|_| ApiError::TooManyRequests)??;
     }
     let login = name.and_then(|name| shared.api.store.read(|state| login(state, &name)));
+    if login.is_none() && is_final {
+        let name = match credentials {
+            Credentials::Password { name, .. } => Some(name.as_str()),
+            Credentials::Token(_) => None,
+        };
+        audit::record_refused_login(shared, peer, name);
+    }
     login.ok_or(ApiError::InvalidCredentials)
 }
 
@@ -277,7 +298,7 @@ pub(crate) async fn verify_submitted(
 ) -> Result<(Arc<Login>, Authentication), ApiError> {
     let password = Secret::new(password.as_bytes().to_vec());
     let credentials = Credentials::Password { name: name.to_string(), password };
-    let login = verify(shared, peer, &credentials).await?;
+    let login = verify(shared, peer, &credentials, true).await?;
     let authentication = kind_of(shared, &login, Some(credentials))?;
     Ok((login, authentication))
 }
@@ -319,6 +340,7 @@ fn whoami_request(shared: &Arc<Shared>, peer: Peer, headers: &HeaderMap) -> Requ
     let uri = Uri::from_static(WHOAMI_PATH);
     RequestContext {
         warnings: Arc::default(),
+        audit: <_>::default(),
         shared: shared.clone(),
         api_override: None,
         peer,

@@ -29,6 +29,7 @@ fn change(record: &AppRecord, note: &AuditRecord) -> AppChange {
         AuditEntry::Deployed if before.is_none() => "created".into(),
         AuditEntry::Deployed if differs.is_empty() => "restarted".into(),
         AuditEntry::Deployed => "changed".into(),
+        AuditEntry::RolledBack if note.from.is_empty() => "rolled back automatically".into(),
         AuditEntry::RolledBack => "taken back".into(),
         AuditEntry::Promoted => "promoted".into(),
         AuditEntry::Stopped { tasks: 0 } => "stopped: no request starts it any more".into(),

@@ -11,7 +11,6 @@ use bramble_core::model::{State, TaskId, TaskState, Time};
 use bramble_master::streams::{AgentStream, StreamError};
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::operations as op;
-use bramble_protocol::timestamp;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderValue, StatusCode, header};
@@ -54,16 +53,10 @@ pub(super) struct LogOptions {
 
 impl LogOptions {
     pub(super) fn of(op: &op::GetTaskLogs) -> Result<Self, ApiError> {
-        let invalid = || {
-            ApiError::Argument(
-                "since must be an RFC 3339 timestamp, such as 2026-01-02T15:04:05Z".into(),
-            )
-        };
-        let since = op.since.as_deref().map(|text| timestamp::parse(text).ok_or_else(invalid));
         Ok(Self {
             follow: op.follow,
             tail_lines: op.tail,
-            since: since.transpose()?,
+            since: super::parse_time("since", op.since.as_deref())?,
             timestamps: op.timestamps,
         })
     }

@@ -7,6 +7,7 @@ mod binds;
 mod certificates;
 mod deployments;
 mod drain;
+pub(super) mod events;
 mod exec;
 mod forecast;
 pub(super) mod frameworks;
@@ -76,7 +77,7 @@ use super::error::ApiError;
 use super::limits::AGENT_TIMEOUT;
 use super::transport::body;
 use axum::body::Body;
-use bramble_core::model::AgentId;
+use bramble_core::model::{AgentId, Time};
 use bramble_master::streams::{AgentStream, StreamError};
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::rest::error::FieldError;
@@ -137,6 +138,15 @@ pub(super) async fn parse<T: DeserializeOwned>(
     serde_json::from_slice(text).map_err(|error| ApiError::WrongType {
         details: vec![FieldError::new("/", error.to_string())],
     })
+}
+
+fn parse_time(parameter: &str, text: Option<&str>) -> Result<Option<Time>, ApiError> {
+    let invalid = || {
+        ApiError::Argument(format!(
+            "{parameter} must be an RFC 3339 timestamp, such as 2026-01-02T15:04:05Z"
+        ))
+    };
+    text.map(|text| bramble_protocol::timestamp::parse(text).ok_or_else(invalid)).transpose()
 }
 
 fn invalid(field: &str, message: impl Into<String>) -> ApiError {

@@ -73,6 +73,7 @@ pub(crate) async fn patch(
     let mut secrets = Vec::new();
     for (name, value) in changes {
         let setting = find(name)?;
+        call.audit.mention(name);
         let secret =
             stored::set(&mut new, node, setting, value.as_str().unwrap_or_default().trim());
         let secret = secret.map_err(|rule| invalid(name, rule))?;

@@ -134,6 +134,12 @@ pub(crate) fn is_loop(headers: &HeaderMap, local_address: &str) -> bool {
     headers.get_all(VIA_HEADER).iter().any(|value| value.as_bytes() == local_address.as_bytes())
 }
 
+/// Returns the names of the nodes that forwarded a request, in order.
+pub(crate) fn forwarders(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    let values = headers.get_all(VIA_HEADER).into_iter();
+    values.filter_map(|value| Some(value.to_str().ok()?.strip_prefix("1.1 ")?.rsplit_once(':')?.0))
+}
+
 fn via(local_address: &str) -> String {
     format!("1.1 {local_address}")
 }

@@ -22,7 +22,8 @@ mod stale_state;
 pub use probe::is_responsive;
 
 pub(crate) use head::{
-    ForwardTarget, GUEST, NOT_LEADER_HEADER, Origin, UNCHECKED, origin, strip_internal_headers,
+    ForwardTarget, GUEST, NOT_LEADER_HEADER, Origin, UNCHECKED, forwarders, origin,
+    strip_internal_headers,
 };
 
 use super::call::{Content, RequestContext};

@@ -5,6 +5,7 @@ pub(crate) mod client;
 pub(crate) mod fake_masters;
 mod members;
 
+use bramble_master::journal::Journal;
 pub(crate) use bramble_master::testing::{MemoryLog, state};
 
 use super::ControlPlane;
@@ -152,11 +153,14 @@ impl Node {
                 .and_then(|ca| ca.issue_for_api(&["node1".to_string()], 0));
             web_server_with(issued.unwrap().expose()).unwrap()
         });
+        let journal =
+            Arc::new(Journal::open(directory.path(), &key.node_id(), store.clock().clone()));
         let control_plane = ControlPlane {
             propose: memory.clone(),
             gate: masters.clone(),
             frameworks: Arc::default(),
             events: hub.clone(),
+            journal,
             vault,
             certificates: Arc::new(Vec::new),
             token: Arc::new(|| Some("BRAMBLE-1-aa-bb".into())),

@@ -3,6 +3,7 @@
 
 mod alerts;
 mod apps;
+mod audit;
 mod docker;
 mod drain;
 mod edges;

@@ -39,7 +39,7 @@ pub(super) async fn with(
     Client::tcp(node.http).await.request(method, path, &headers, body.to_string()).await
 }
 
-async fn node_with_users() -> Node {
+pub(super) async fn node_with_users() -> Node {
     let node = Node::start().await;
     node.edit(|state| state.level = level::USERS.first_level());
     for (name, permissions) in [("joe", json!({"/shop": "operate"})), ("ann", json!({"/": "view"}))]

@@ -54,6 +54,8 @@ async fn follow(mut socket: WebSocket, call: &RequestContext, key: &Key) -> Opti
         (call.shared.api.store.watch(), call.shared.web_ui.usage.subscribe());
     let (mut route, mut heartbeats) =
         (call.api().masters.leader_route(), interval(HEARTBEAT_INTERVAL));
+    let mut journal = call.api().master().ok()?.journal.watch();
+    let shows_events = bramble_ui::events_query(key.request()).is_some();
     // Without a leader, the request has a copy of the last known state.
     let is_stale = call.api_override.is_some();
     let serves = |route: &LeaderRoute| is_stale || matches!(route, LeaderRoute::Local { .. });
@@ -77,6 +79,7 @@ async fn follow(mut socket: WebSocket, call: &RequestContext, key: &Key) -> Opti
             _ = route.changed() => return None,
             changed = changes.changed() => changed.is_ok().then_some(true)?,
             changed = usage.changed() => changed.is_ok().then_some(true)?,
+            Ok(()) = journal.changed(), if shows_events => true,
             _ = heartbeats.tick() => false,
         };
         not_before = Instant::now();

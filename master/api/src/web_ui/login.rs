@@ -151,11 +151,13 @@ pub(crate) async fn log_in(call: &RequestContext, body: Body) -> Result<Reply, A
     let (token, created_at) = (login::new_token(), call.api().store.date());
     let sha256 = login::token_hash(&token);
     let expires_at = authentication.limit(Some(Time(created_at.0 + LOGIN_DAYS * DAY_MS)));
+    let name = format!("page-{}", &sha256[..8]);
     let change = UserChange::PutToken {
-        name: format!("page-{}", &sha256[..8]),
+        name: name.clone(),
         token: UserToken { sha256, created_at, expires_at },
     };
     change::commit(call, Command::ChangeUser { name: login.name.clone(), change }).await?;
+    crate::audit::record_login(call, &login.name, name);
     // Never redirect to another site.
     let next = if next.starts_with("/ui/") { next } else { "/ui/" };
     let mut response = redirect(next).ok_or(ApiError::NoRoute)?;

@@ -2,6 +2,7 @@
 //!
 //! Each line has the instance's ID, its short name, the stream, the time and the text.
 
+use crate::authorization;
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::native::app_logs::{self, Source};
@@ -20,7 +21,7 @@ pub(crate) fn logs(
     op: op::UiLogs,
     upgrade: Option<OnUpgrade>,
 ) -> Result<Reply, ApiError> {
-    let op::UiLogs { app, instance, follow, tail, since, timestamps } = op;
+    let op::UiLogs { app, instance, task, follow, tail, since, timestamps } = op;
     let id = AppId::new(format!("/{app}"));
     if call.principal.user().is_some_and(|login| role_at(&login.permissions, id.as_str()).is_none())
     {
@@ -28,11 +29,20 @@ pub(crate) fn logs(
     }
     let handshake = Handshake::of(call, upgrade)?;
     let instance = instance.map(InstanceId::new);
+    let task = task.filter(|task| authorization::app_of(task) == id.as_str()).map(TaskId::new);
     let is_project = call
         .api()
         .store
         .read(|state| state.services_of(&GroupId::new(id.as_str())).next().is_some());
     let select = move |state: &State| {
+        if let Some(task) = &task {
+            // The state no longer says where an old task ran.
+            return state
+                .agents
+                .keys()
+                .flat_map(|agent_id| of_task(state, &id, task, agent_id))
+                .collect();
+        }
         let group = GroupId::new(id.as_str());
         let ids = Vec::from_iter(state.services_of(&group).map(|app| &app.id).chain([&id]));
         let mut all = Vec::from_iter(ids.iter().flat_map(|id| exited(state, id)));
@@ -75,28 +85,32 @@ fn named_prefix(source: &Source, stderr: bool, name: fn(&InstanceId) -> String) 
     format!("{instance} {} {stream} ", name(&instance))
 }
 
+/// Returns a task, or its containers if it belongs to a pod.
+fn of_task(state: &State, id: &AppId, task: &TaskId, agent_id: &AgentId) -> Vec<Source> {
+    let source =
+        |task_id| Source { task_id, agent_id: agent_id.clone(), host: state.agent_name(agent_id) };
+    match state.apps.get(id).and_then(|record| record.app.pod.as_ref()) {
+        Some(pod) => pod
+            .containers
+            .iter()
+            .filter_map(|container| task.of_container(&container.name))
+            .map(source)
+            .collect(),
+        None => vec![source(task.clone())],
+    }
+}
+
 /// Returns the recently exited tasks, whose nodes keep their output for a while.
 fn exited(state: &State, id: &AppId) -> Vec<Source> {
-    let source = |task_id: TaskId, agent_id: &AgentId| Source {
-        task_id,
-        agent_id: agent_id.clone(),
-        host: state.agent_name(agent_id),
-    };
-    let mut all = Vec::new();
+    let mut tasks = Vec::new();
     if let Some(record) = state.apps.get(id) {
-        for exit in &record.exits {
-            let containers = record.app.pod.iter().flat_map(|pod| &pod.containers);
-            let tasks =
-                containers.filter_map(|container| exit.task_id.of_container(&container.name));
-            let own = (!record.app.is_pod()).then(|| exit.task_id.clone());
-            all.extend(tasks.chain(own).map(|task| source(task, &exit.agent_id)));
-        }
+        tasks.extend(record.exits.iter().map(|exit| (&exit.task_id, &exit.agent_id)));
     } else if let Some(record) = state.jobs.values().find(|record| record.job.name.path() == *id) {
         let last_attempts = record.runs.iter().filter_map(|run| run.last.as_ref());
-        all.extend(last_attempts.map(|(task, agent, _)| source(task.clone(), agent)));
+        tasks.extend(last_attempts.map(|(task, agent, _)| (task, agent)));
         let retried =
             state.instances_of(id).filter_map(|instance| instance.owner.run()?.failed.as_ref());
-        all.extend(retried.map(|failed| source(failed.task_id.clone(), &failed.agent_id)));
+        tasks.extend(retried.map(|failed| (&failed.task_id, &failed.agent_id)));
     }
-    all
+    tasks.into_iter().flat_map(|(task, agent)| of_task(state, id, task, agent)).collect()
 }

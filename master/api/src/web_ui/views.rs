@@ -66,9 +66,12 @@ pub(super) async fn render(call: &RequestContext, key: &Key) -> Page {
         "volumes" => volumes.extend(native::volumes::recorded(visible, None).into_values()),
         _ => {}
     }
+    let events = match bramble_ui::events_query(request) {
+        Some((filter, limit)) => native::events::query(call, filter, limit).await,
+        None => Vec::new(),
+    };
     let (offers, is_leader) = (call.api().leader_state.offers.current(), shared.is_leader());
     let render = |state: &State, unfiltered: &State| {
-        let transitions = shared.web_ui.transitions.lock();
         let snapshot = ClusterSnapshot {
             state,
             unfiltered,
@@ -76,7 +79,7 @@ pub(super) async fn render(call: &RequestContext, key: &Key) -> Page {
             offers: &offers,
             alerts: &alerts,
             usage: &shared.web_ui.usage.borrow(),
-            transitions: &transitions,
+            events: &events,
             networks: &networks,
             volumes: &volumes,
             frameworks: &frameworks,

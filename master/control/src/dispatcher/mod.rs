@@ -26,6 +26,7 @@ mod volumes;
 
 use crate::callers::Callers;
 use crate::consensus::Leadership;
+use crate::journal::Journal;
 use crate::leader::LeaderState;
 use crate::membership::authority::Authority;
 use crate::proof::ReadGate;
@@ -116,6 +117,8 @@ pub struct Dispatcher {
     links: Option<Arc<Links>>,
     /// This master's node id. The local agent does not need to be monitored.
     node_id: Option<NodeId>,
+    /// `None` in tests.
+    journal: Option<Arc<Journal>>,
     sessions: Mutex<BTreeMap<AgentId, Session>>,
     /// Agents that closed their last session intentionally.
     left: Mutex<BTreeSet<AgentId>>,
@@ -171,6 +174,7 @@ impl Dispatcher {
             ca: None,
             links: None,
             node_id: None,
+            journal: None,
             sessions,
             left: Mutex::default(),
             next_session,
@@ -188,6 +192,10 @@ impl Dispatcher {
     pub fn with_links(mut self, links: Arc<Links>, local_id: NodeId) -> Self {
         (self.links, self.node_id) = (Some(links), Some(local_id));
         self
+    }
+
+    pub fn with_journal(self, journal: Arc<Journal>) -> Self {
+        Self { journal: Some(journal), ..self }
     }
 
     /// Runs the leader's loops until `stop` is cancelled.

@@ -7,6 +7,7 @@ use super::updates::{GatewayKind, Updates};
 use super::{DispatchError, Dispatcher, lease, registration, table_sender};
 use bramble_core::model::{Agent, AgentId, NodeId};
 use bramble_net as frame;
+use bramble_protocol::journal::{Activity, NodeStart, Record};
 use bramble_protocol::message::{TableDigest, ToAgent, ToMaster};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -29,9 +30,15 @@ const LEASES_MAX: usize = 1;
 pub(super) struct Opened<S, R> {
     send: S,
     receive: R,
+    hello: Hello,
+}
+
+struct Hello {
     agent: Agent,
+    incarnation: u64,
     gateway: GatewayKind,
     table: Option<TableDigest>,
+    start: Option<NodeStart>,
 }
 
 /// Reads and validates the agent's hello. Any existing session is left untouched until the agent is
@@ -44,21 +51,23 @@ pub(super) async fn open<S, R: AsyncRead + Unpin>(
 ) -> Result<Opened<S, R>, DispatchError> {
     let handshake = async {
         let (send, mut receive) = accepted.await?;
-        let (agent, incarnation, gateway, table) =
-            hello(dispatcher, agent_id, &mut receive).await?;
-        Ok::<_, DispatchError>((Opened { send, receive, agent, gateway, table }, incarnation))
+        let hello = hello(dispatcher, agent_id, &mut receive).await?;
+        Ok::<_, DispatchError>(Opened { send, receive, hello })
     };
-    let (opened, incarnation) = tokio::time::timeout(HELLO_TIMEOUT, handshake)
+    let opened = tokio::time::timeout(HELLO_TIMEOUT, handshake)
         .await
         .map_err(|_| DispatchError::HelloTimeout)??;
     let node_id = NodeId::new(agent_id.as_str());
     if let Some(connection) = agent_link.connection()
-        && !dispatcher.callers.accept_incarnation(&node_id, incarnation, connection).await
+        && !dispatcher
+            .callers
+            .accept_incarnation(&node_id, opened.hello.incarnation, connection)
+            .await
     {
         return Err(DispatchError::Cloned);
     }
-    if let Some(other) = dispatcher.name_conflict(&opened.agent) {
-        return Err(DispatchError::NameTaken { name: opened.agent.name, other });
+    if let Some(other) = dispatcher.name_conflict(&opened.hello.agent) {
+        return Err(DispatchError::NameTaken { name: opened.hello.agent.name, other });
     }
     Ok(opened)
 }
@@ -70,7 +79,8 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     opened: Opened<S, R>,
     (wake, cancel): (&Notify, CancellationToken),
 ) -> Result<(), DispatchError> {
-    let Opened { mut send, receive, mut agent, gateway, table } = opened;
+    let Opened { mut send, receive, hello: Hello { mut agent, gateway, table, start, .. } } =
+        opened;
     let advertised_ip = agent.reach.ip.parse::<IpAddr>().ok();
     if let Some(tunnel) = &mut agent.tunnel {
         let seen =
@@ -90,6 +100,9 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     let floor = registration::register(dispatcher, &agent).await?;
     dispatcher.leader_state.begin_session(agent_id, floor);
     frame::write_chunked(&mut send, &ToAgent::Welcome).await?;
+    if let Some((journal, start)) = dispatcher.journal.as_ref().zip(start) {
+        journal.record(Record::new(Activity::NodeStarted(start)).on(&agent.name));
+    }
     let issuer = issuer(dispatcher, link);
     let proxy = (gateway == GatewayKind::Proxy).then(|| dispatcher.gateways.add());
     let updates = Updates::new(dispatcher, (agent_id, gateway), send, issuer);
@@ -126,9 +139,10 @@ async fn hello(
     dispatcher: &Dispatcher,
     agent_id: &AgentId,
     receive: &mut (impl AsyncRead + Unpin),
-) -> Result<(Agent, u64, GatewayKind, Option<TableDigest>), DispatchError> {
+) -> Result<Hello, DispatchError> {
     let message = frame::read_frame(receive).await?;
-    let Some(ToMaster::Hello { agent, incarnation, services, serves, table, generation }) = message
+    let Some(ToMaster::Hello { agent, incarnation, services, serves, table, generation, start }) =
+        message
     else {
         return Err(DispatchError::NoHello);
     };
@@ -147,5 +161,5 @@ async fn hello(
         .check_generation(&node, generation)
         .await
         .map_err(|_| crate::propose::ProposeError::NotLeader)?;
-    Ok((agent, incarnation, gateway, table))
+    Ok(Hello { agent, incarnation, gateway, table, start })
 }

@@ -2,6 +2,7 @@
 
 use crate::callers::Callers;
 use crate::consensus::Consensus;
+use crate::journal::Journal;
 use crate::membership::administration::Administration;
 use crate::membership::admission::Admission;
 use crate::membership::links::LogLimiter;
@@ -26,6 +27,7 @@ pub struct PeerServer {
     pub store: Arc<Store>,
     pub consensus: Arc<Consensus>,
     pub vault: Arc<Vault>,
+    pub journal: Arc<Journal>,
     pub admission: Arc<Admission>,
     pub directory: Arc<Directory>,
     pub administration: Arc<Administration>,
@@ -193,6 +195,12 @@ impl PeerServer {
                 Ok(token) => PeerReply::Token(Secret::new(token.to_string().into_bytes())),
                 Err(error) => PeerReply::Refused(error.to_string()),
             },
+            PeerRequest::Journal(received) => {
+                let journal = self.journal.clone();
+                journal.merge(&received);
+                let delta = tokio::task::spawn_blocking(move || journal.delta_after(&received));
+                PeerReply::Journal(delta.await.unwrap_or_default())
+            }
             PeerRequest::Certify => match self.admission.ca.certify(peer) {
                 Ok((certificate, ca)) => PeerReply::Certified { certificate, ca },
                 Err(error) => PeerReply::Refused(error.to_string()),

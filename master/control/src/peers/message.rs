@@ -2,6 +2,7 @@
 
 use crate::clock::ClockReport;
 use crate::consensus::{RaftReply, RaftRequest};
+use crate::journal::JournalDelta;
 use bramble_core::model::{NodeId, Sealed};
 use bramble_net::{Admitted, Candidate, Refusal};
 use bramble_protocol::message::NodeObservation;
@@ -39,6 +40,8 @@ pub enum PeerRequest {
     RotateToken,
     /// Requests a new certificate for a member whose certificate is from an earlier CA.
     Certify,
+    /// Sent to a leader that supports `level::JOURNAL`.
+    Journal(JournalDelta),
 }
 
 /// A request with the sender's incarnation number.
@@ -89,6 +92,7 @@ pub enum PeerReply {
     },
     /// The request was rejected, with a user-facing reason.
     Refused(String),
+    Journal(JournalDelta),
 }
 
 #[cfg(test)]

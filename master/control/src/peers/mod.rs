@@ -5,6 +5,7 @@
 //! the directory provides its address.
 
 mod greet;
+mod journal;
 mod keyring;
 pub mod message;
 

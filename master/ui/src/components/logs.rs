@@ -21,7 +21,8 @@ pub fn log_viewer(
 ) -> Markup {
     let t = request.language;
     let url = format!("/ui/logs{}", links::encode(owner.as_str()));
-    let url = links::with_query(url, selected.map(|id| ("instance", id.as_str())));
+    let source = selected.map_or(("task", request.get("task")), |id| ("instance", id.as_str()));
+    let url = links::with_query(url, Some(source).filter(|(_, id)| !id.is_empty()));
     let follow = html! { label.check { input #follow type="checkbox" checked; (t.follow()) } };
     section(
         title,

@@ -1,26 +1,31 @@
-//! Recent events of the whole cluster.
+//! The journal, with its filters.
 
 use crate::activity;
 use crate::components::{Header, paginate, search};
 use crate::context::{Context, View};
 use maud::html;
 
-const EVENTS_MAX: usize = 1000;
-
 pub(crate) fn view(context: &Context<'_>) -> View {
     let (t, request) = (context.t, context.request);
-    let query = request.get("q").to_lowercase();
-    let events = activity::recent(context, EVENTS_MAX, |entry| {
-        query.is_empty() || activity::subject_name(context, entry).to_lowercase().contains(&query)
-    });
-    let (shown, pages) = paginate(request, &events);
+    let (shown, pages) = paginate(request, context.snapshot.events);
+    let severities = [
+        ("", t.all_severities()),
+        ("warning", t.warnings_and_errors()),
+        ("error", t.errors_only()),
+    ];
+    let filters = html! {
+        input type="search" name="user" value=(request.get("user")) placeholder=(t.username()) aria-label=(t.username());
+        select name="severity" aria-label=(t.severity()) {
+            @for (value, label) in severities { option value=(value) selected[request.get("severity") == value] { (label) } }
+        }
+    };
     View::new(
         t.events(),
         html! {
             (Header {
                 title: t.events(),
                 subtitle: html! { (t.events_hint()) },
-                actions: search(request, t.search_events(), html! {}),
+                actions: search(request, t.search_events(), filters),
                 ..Header::default()
             })
             (activity::list(context, shown)) (pages)

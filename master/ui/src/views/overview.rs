@@ -14,7 +14,6 @@ const ALERTS_MAX: usize = 8;
 const NODES_MAX: usize = 12;
 /// The number of chips on a node's card.
 const CHIPS_MAX: usize = 8;
-const EVENTS_MAX: usize = 6;
 
 /// The number of a node's tasks by status and app. Problems sort first.
 type Chips<'a> = BTreeMap<(Phase, &'a AppId), usize>;
@@ -32,7 +31,6 @@ pub(crate) fn view(context: &Context<'_>) -> View {
     let all_alerts = html! {
         @if alerts.len() > ALERTS_MAX { a href="/ui/alerts" { (t.view_all(alerts.len())) } }
     };
-    let events = activity::recent(context, EVENTS_MAX, |_| true);
     View::new(
         t.overview(),
         html! {
@@ -51,7 +49,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
             (placement(context, &loads))
             (section(t.recent_events(), html! {
                 a href="/ui/events" { (t.view_all_events()) }
-            }, activity::list(context, &events)))
+            }, activity::list(context, context.snapshot.events)))
         },
     )
 }

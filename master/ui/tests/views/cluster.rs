@@ -4,7 +4,6 @@ use bramble_core::alerts::{AlertKind, derived_alerts};
 use bramble_core::model::*;
 use bramble_protocol::native::{NetworkView, ReplicaView, SnapshotView, VolumeView};
 use bramble_ui::{ClusterSnapshot, Language, Page, Request, Usage, Used};
-use std::collections::VecDeque;
 
 pub const NOW: Time = Time(1_798_000_000_000);
 const EARLIER: Time = Time(NOW.0 - 600_000);
@@ -15,7 +14,7 @@ pub struct Sample {
     pub usage: Usage,
     pub networks: Vec<NetworkView>,
     pub volumes: Vec<VolumeView>,
-    pub transitions: VecDeque<bramble_ui::Transition>,
+    pub events: Vec<bramble_protocol::journal::JournalEntry>,
 }
 
 impl Sample {
@@ -215,7 +214,7 @@ impl Sample {
             leader: None,
             offers: &[],
             usage: &self.usage,
-            transitions: &self.transitions,
+            events: &self.events,
             networks: &self.networks,
             volumes: &self.volumes,
             now: NOW,

@@ -2,9 +2,9 @@
 
 mod cluster;
 
-use bramble_core::event::Event;
 use bramble_core::model::*;
-use bramble_ui::{Language, LoginError, LoginForm, LoginStage, Transition};
+use bramble_protocol::journal::{Activity, JournalEntry, Record};
+use bramble_ui::{Language, LoginError, LoginForm, LoginStage};
 use cluster::{NOW, Sample};
 
 /// A text that would inject HTML, or reorder the page, if it were not escaped.
@@ -147,15 +147,26 @@ fn resume_restores_the_last_instance_count() {
 }
 
 #[test]
-fn events_of_other_groups_are_hidden() {
+fn events_show_their_true_result() {
     let mut sample = Sample::small("rack");
-    let removed = |id| Event::AppRemoved { app_id: AppId::new(id), removed_checks: 0 };
-    sample.transitions.extend(
-        ["/shop/old", "/bank/old"].iter().filter_map(|id| Transition::of(&removed(*id), NOW)),
+    let exit =
+        |code| Activity::TaskExited { task: TaskId::new("t"), code: Some(code), reason: None };
+    let records = [
+        Record::of(&AppId::new("/hello"), exit(0)).on("pi-1"),
+        Record::of(&AppId::new("/shop/web"), exit(3)).on("pi-1"),
+        Record::new(Activity::BackupFailed { error: "<denied>".into() }),
+    ];
+    sample.events.extend(records.map(|record| JournalEntry { date: NOW, count: 7, record }));
+    assert_shows(
+        &sample.html("events"),
+        &[
+            "<b>/hello</b> exited on pi-1",
+            "failed on pi-1: Exit code 3.",
+            "failed: &lt;denied&gt;.",
+            "7×",
+            "task=t",
+        ],
     );
-    let html = sample.page("events", Language::English, ("/shop", Role::View)).html;
-    assert_shows(&html, &["<b>/shop/old</b> was deleted.", "failed on pi-1: Failed to start."]);
-    assert!(!html.contains("/bank"));
 }
 
 #[test]

@@ -99,6 +99,7 @@ impl SimulatedAgent {
         let (services, serves) = (self.has_gateway, self.has_gateway);
         let table = self.table.digest();
         ToMaster::Hello {
+            start: None,
             agent: self.record.clone(),
             incarnation,
             services,

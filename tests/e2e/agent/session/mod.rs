@@ -34,7 +34,7 @@ impl RunningAgent {
         let (endpoint, directory) = (Arc::new(endpoint), Arc::new(Directory::default()));
         directory.seed(at);
         let links = Arc::new(Links::new(Arc::clone(&endpoint), directory));
-        let task = tokio::spawn(agent.serve(endpoint, links, shutdown.clone()));
+        let task = tokio::spawn(agent.serve(endpoint, links, None, shutdown.clone()));
         Ok(RunningAgent { handle, shutdown, task })
     }
 

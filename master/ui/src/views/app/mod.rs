@@ -20,7 +20,6 @@ use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::json;
 
-const EVENTS_MAX: usize = 100;
 const COMMAND_CHARS_MAX: usize = 80;
 
 pub(crate) fn view(context: &Context<'_>, id: &AppId) -> Option<View> {
@@ -37,10 +36,7 @@ pub(crate) fn view(context: &Context<'_>, id: &AppId) -> Option<View> {
         "logs" => logs(context, record),
         "configuration" => configuration::render(context, &record.app),
         "versions" => versions::render(context, record),
-        "events" => activity::list(
-            context,
-            &activity::recent(context, EVENTS_MAX, |entry| entry.app() == Some(id)),
-        ),
+        "events" => activity::list(context, context.snapshot.events),
         _ => overview(context, health),
     };
     Some(View::new(

@@ -1,0 +1,155 @@
+//! Records changes, sensitive reads and refused requests in the journal. Queries and bodies are left out, because
+//! they may contain secrets.
+
+use crate::access::Peer;
+use crate::call::{RequestContext, Shared};
+use crate::endpoint::RouteMatch;
+use crate::error::ApiError;
+use crate::transport::reply::Reply;
+use crate::{authorization, dispatch, login, relay};
+use bramble_core::event::Event;
+use bramble_core::model::AppId;
+use bramble_master::propose::ProposeError;
+use bramble_protocol::journal::{Activity, Actor, Record};
+use bramble_protocol::operations::{self as op, Endpoint, Operation, Requirement};
+use http::StatusCode;
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+/// Operations that change nothing despite their method or permission, or that tasks and gateways send routinely.
+const ROUTINE: [&Endpoint; 12] = [
+    op::PlanDeployment::ENDPOINT,
+    op::Translate::ENDPOINT,
+    op::ResolveImages::ENDPOINT,
+    op::CheckTunnels::ENDPOINT,
+    op::ListUsers::ENDPOINT,
+    op::ListProjectImages::ENDPOINT,
+    op::UiBackups::ENDPOINT,
+    op::UiLogIn::ENDPOINT,
+    op::WakeApp::ENDPOINT,
+    op::MesosScheduler::ENDPOINT,
+    op::MesosExecutor::ENDPOINT,
+    op::ChronosReportProgress::ENDPOINT,
+];
+
+/// The details that a handler adds to the entry of its request.
+#[derive(Clone, Default)]
+pub(crate) struct AuditNotes(Arc<Mutex<Notes>>);
+
+#[derive(Default)]
+struct Notes {
+    names: Vec<String>,
+    has_deployed: bool,
+}
+
+impl AuditNotes {
+    /// Names an object that the path does not show.
+    pub(crate) fn mention(&self, name: &str) {
+        self.0.lock().names.push(name.into());
+    }
+}
+
+/// Records its request when it is dropped, because a change also takes effect if its client disconnects.
+pub(crate) struct AuditGuard<'a> {
+    call: &'a RequestContext,
+    target: &'a RouteMatch,
+    /// `None` if the request is not recorded. It is determined first, because a request may revoke its token.
+    actor: Option<Actor>,
+    status: Option<StatusCode>,
+}
+
+impl<'a> AuditGuard<'a> {
+    pub(crate) fn begin(
+        call: &'a RequestContext,
+        target: &'a RouteMatch,
+        endpoint: &Endpoint,
+    ) -> Self {
+        let is_sensitive = if dispatch::is_read(&call.method) {
+            endpoint.requirement > Requirement::Own
+        } else {
+            endpoint.requirement >= Requirement::Own && !call.query.flag("dryRun", false)
+        };
+        let is_recorded =
+            is_sensitive && !ROUTINE.iter().any(|routine| routine.name == endpoint.name);
+        Self { call, target, actor: is_recorded.then(|| actor(call)), status: None }
+    }
+
+    pub(crate) fn finish(mut self, result: &Result<Reply, ApiError>) {
+        self.status = Some(result.as_ref().map_or_else(ApiError::status, Reply::status));
+        match result {
+            // The next leader serves it.
+            Err(ApiError::Propose(ProposeError::NotLeader)) => self.actor = None,
+            Err(error) if error.status() == StatusCode::FORBIDDEN => {
+                self.actor = Some(actor(self.call))
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Drop for AuditGuard<'_> {
+    fn drop(&mut self) {
+        let (call, notes) = (self.call, std::mem::take(&mut *self.call.audit.0.lock()));
+        let Some(actor) = self.actor.take().filter(|_| !notes.has_deployed) else { return };
+        let mut line = format!("{} {}", call.method, call.path);
+        if !notes.names.is_empty() {
+            line += &format!(" ({})", notes.names.join(", "));
+        }
+        let activity =
+            Activity::Request { line, status: self.status.map(|status| status.as_u16()) };
+        let path = Some(authorization::target_path(self.target)).filter(|path| path != "/");
+        record(call, actor, Record { path: path.map(AppId::new), ..Record::new(activity) });
+    }
+}
+
+/// Records each app of the deployments that a request has started, in place of the request.
+pub(crate) fn record_deployments(call: &RequestContext, events: &[Event]) {
+    for event in events {
+        let Event::DeploymentStarted { deployment, .. } = event else { continue };
+        let actor = actor(call);
+        for id in deployment.affected() {
+            let activity = match deployment.rollback_of {
+                Some(_) => Activity::RolledBack,
+                None if deployment.target.apps.contains_key(&id) => Activity::Deployed,
+                None => Activity::Deleted,
+            };
+            call.audit.0.lock().has_deployed = true;
+            record(call, actor.clone(), Record::of(&id, activity));
+        }
+    }
+}
+
+pub(crate) fn record_login(call: &RequestContext, user: &str, token: String) {
+    let actor = Actor { user: Some(user.into()), token: Some(token), ..actor(call) };
+    record(call, actor, Record::new(Activity::LoggedIn));
+}
+
+/// An unknown name is left out, because it may be a password in the wrong field.
+pub(crate) fn record_refused_login(shared: &Shared, peer: Peer, name: Option<&str>) {
+    let Ok(master) = shared.api.master() else { return };
+    let user = name.filter(|name| shared.api.store.read(|state| state.users.contains_key(*name)));
+    let actor = Actor { user: user.map(String::from), token: None, address: address_of(peer) };
+    master.journal.record(Record { actor: Some(actor), ..Record::new(Activity::LoginRefused) });
+}
+
+fn actor(call: &RequestContext) -> Actor {
+    let user = call.principal.user().map(|login| login.name.clone());
+    Actor { user, token: login::token_name(call), address: address_of(call.peer) }
+}
+
+fn address_of(peer: Peer) -> Option<String> {
+    peer.address().map(|address| address.to_string())
+}
+
+fn record(call: &RequestContext, actor: Actor, record: Record) {
+    let Ok(master) = call.api().master() else { return };
+    let is_node = |name: &&str| {
+        call.shared.api.store.read(|state| state.nodes.values().any(|node| node.name == *name))
+    };
+    let contacted =
+        call.forward_target.and_then(|_| relay::forwarders(&call.headers).find(is_node));
+    master.journal.record(Record {
+        actor: Some(actor),
+        ..record.on(contacted.unwrap_or(&call.shared.hostname))
+    });
+}

@@ -1,0 +1,58 @@
+//! Exchanges a follower's journal with the leader's.
+
+use super::{PeerReply, PeerRequest, Peers};
+use crate::consensus::Leadership;
+use crate::journal::{Journal, JournalDelta, SYNC_INTERVAL};
+use crate::peer_contacts::PeerContacts;
+use bramble_core::level;
+use bramble_core::model::NodeId;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+impl Peers {
+    /// Runs until it is dropped, or Raft stops.
+    pub async fn sync_journal(
+        &self,
+        journal: &Arc<Journal>,
+        mut leadership: watch::Receiver<Leadership>,
+    ) {
+        loop {
+            let leader = leadership.borrow_and_update().leader.clone();
+            let exchanges = async {
+                let leader = leader.filter(|leader| leader != self.own())?;
+                let mut received = JournalDelta::default();
+                loop {
+                    received =
+                        self.exchange_journal(journal, &leader, received).await.unwrap_or_default();
+                    tokio::time::sleep(SYNC_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                Some(()) = exchanges => {}
+                changed = leadership.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+
+    async fn exchange_journal(
+        &self,
+        journal: &Arc<Journal>,
+        leader: &NodeId,
+        previous: JournalDelta,
+    ) -> Option<JournalDelta> {
+        if !level::JOURNAL.is_in(self.level(leader)) {
+            // The response shows whether the leader has been upgraded.
+            self.request(leader, &PeerRequest::Greet { observations: Vec::new() }).await.ok()?;
+            return None;
+        }
+        let own = journal.clone();
+        let delta = tokio::task::spawn_blocking(move || own.delta_after(&previous)).await.ok()?;
+        let PeerReply::Journal(received) =
+            self.request(leader, &PeerRequest::Journal(delta)).await.ok()?
+        else {
+            return None;
+        };
+        journal.merge(&received);
+        Some(received)
+    }
+}
