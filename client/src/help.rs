@@ -40,7 +40,7 @@ pub const GROUPS: [(&str, &str, &str); 4] = [
     (
         "Troubleshooting",
         "",
-        "events top traffic check-kernel support-bundle recover reset-identity",
+        "events notification top traffic check-kernel support-bundle recover reset-identity",
     ),
 ];
 

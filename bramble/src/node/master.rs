@@ -27,6 +27,7 @@ use bramble_master::membership::provisional::Provisional;
 use bramble_master::membership::revocation::Revocation;
 use bramble_master::membership::roster::Roster;
 use bramble_master::node_tls::ApiTls;
+use bramble_master::notifications::Notifier;
 use bramble_master::peers::Peers;
 use bramble_master::propose::{Propose, ProposeError};
 use bramble_master::raft_members::Membership;
@@ -34,7 +35,6 @@ use bramble_master::settings::OwnSettings;
 use bramble_master::store::Store;
 use bramble_master::streams::OpenStream;
 use bramble_master::vault::Vault;
-use bramble_master::webhook::Webhook;
 use bramble_master_api::log_levels::LogLevels;
 use bramble_master_api::{
     self as api, Api, ApiConfig, ControlPlane, Listeners, LocalStateSource, ServeError,
@@ -239,6 +239,7 @@ impl Master {
         let acme = Acme::new(dispatcher.clone(), store.clone(), vault.clone(), propose.clone());
         let acme = Arc::new(acme);
         let hub = Arc::new(Hub::new(store.clock().clone()));
+        let notifier = Notifier(control.leader());
         let leader_loops = LeaderLoops {
             consensus: consensus.clone(),
             control,
@@ -285,13 +286,12 @@ impl Master {
             name: config.name.clone(),
             cached: Mutex::default(),
         };
-        let webhook = Webhook { store: store.clone(), vault: vault.clone() };
         let control_plane = ControlPlane {
             propose,
             gate: consensus.clone(),
             frameworks,
             events: hub,
-            journal,
+            journal: journal.clone(),
             vault,
             certificates: Arc::new(move || acme.certificates()),
             token: Arc::new(move || tokens.token().ok().map(|token| token.to_string())),
@@ -315,7 +315,8 @@ impl Master {
             control_plane: Some(Arc::new(control_plane)),
         };
         let reporter = api.clone();
-        let deliveries = async move { webhook.run(|| reporter.alerts_to_report()).await };
+        let deliveries =
+            async move { notifier.report_alerts(&journal, || reporter.alerts_to_report()).await };
         let deliveries = stop.clone().run_until_cancelled_owned(deliveries);
         tasks.push(tokio::spawn(async { deliveries.await.unwrap_or_default() }));
         let api = api::serve(api, config.api, config.listeners, relayed, stop.clone());

@@ -134,6 +134,12 @@ pub enum ClientCommand {
     /// Lists all alerts with their fixes. Exits with 1 for a problem of the cluster or a node.
     /// Alerts about apps and jobs leave the exit code at 0.
     Doctor,
+    /// Test the delivery of alerts
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  bramble settings webhook=https://ntfy.sh/TOPIC webhook-format=ntfy\n  bramble notification test"
+    )]
+    Notification(diagnostics::notifications::NotificationCommand),
     /// Manage the OS, disks and power of nodes that run from a node image
     Os(os::OsArgs),
     /// Manage secrets
@@ -262,6 +268,9 @@ async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) 
         ClientCommand::Logout(args) => access::login::logout(global, args).await,
         ClientCommand::User(args) => access::user::run(client, global, args).await,
         ClientCommand::Haproxy(args) => cluster::haproxy::run(client, global, args).await,
+        ClientCommand::Notification(command) => {
+            diagnostics::notifications::run(client, global, command).await
+        }
         ClientCommand::Doctor => diagnostics::doctor::run(client, global).await,
         ClientCommand::Secret(args) => access::secret::run(client, global, args).await,
         ClientCommand::Volume(args) => data::volumes::run(client, global, args).await,

@@ -109,6 +109,8 @@ pub(crate) enum ApiError {
     LeaderLost,
     #[error("Detected forwarding loop.")]
     ForwardingLoop,
+    #[error(transparent)]
+    Notification(#[from] bramble_master::notifications::NotificationError),
     #[error("Plugin '{0}' does not exist")]
     PluginUnknown(String),
     #[error("the artifact store is disabled on this node; {}", turn_on("artifact-store"))]
@@ -309,6 +311,7 @@ impl ApiError {
             | E::Stopped(_)
             | E::RangeInUse { .. }
             | E::NotRunning(_)
+            | E::Notification(_)
             | E::ImageInUse { .. } => StatusCode::CONFLICT,
             E::LeaderLost | E::ForwardingLoop => StatusCode::BAD_GATEWAY,
             E::NotLeader

@@ -53,6 +53,7 @@ handlers! {
     ExplainApp => |call, op, _| native::why(call, &app_id(&op.app)).await,
     GetHistory => |call, op, _| native::history(call, &app_id(&op.app)),
     ListEvents => |call, op, _| native::events::list(call, op).await,
+    TestNotifications => |call, _, _| native::settings::test_notifications(call).await,
     WakeApp => |call, op, _| native::wake(call, &app_id(&op.app)).await,
     ListExitedTasks => |call, _, _| Ok(native::ended(call)),
     GetTaskLogs => |call, op, _| native::logs(call, &op).await,

@@ -7,6 +7,7 @@ use crate::dispatcher::Dispatcher;
 use crate::events::{self, Hub};
 use crate::journal::Journal;
 use crate::membership::authority::Authority;
+use crate::notifications::Notifier;
 use bramble_protocol::journal::{Activity, Record};
 use bramble_protocol::rest::event::EventBody;
 use std::sync::Arc;
@@ -42,11 +43,13 @@ impl LeaderLoops {
             let term = stop.child_token();
             self.journal.record(Record::new(Activity::LeaderElected).on(&self.name));
             let changes = self.control.store.events();
+            let notifier = Notifier(self.control.leader());
             let loops = self.begin(&term);
             events::announce_leader(&self.hub, &self.control.store, &self.address);
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = self.journal.record_changes(&self.control.store, changes) => {}
+                () = notifier.send_heartbeats() => {}
                 // A new term means that this master briefly lost leadership.
                 _ = leadership.wait_for(|current| !current.is_leader || current.term != leader_term) => {}
             }

@@ -24,6 +24,7 @@ pub mod leader_loops;
 pub mod masters;
 pub mod membership;
 pub mod node_tls;
+pub mod notifications;
 pub mod peer_contacts;
 pub mod peers;
 pub mod proof;
@@ -35,4 +36,3 @@ pub mod streams;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod vault;
-pub mod webhook;

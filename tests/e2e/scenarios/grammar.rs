@@ -181,7 +181,7 @@ fn dockers_habits_work() {
     for (typed, expected) in [
         ("deplo", "deployment deploy"),
         ("rollback pap", APP),
-        ("settings webh", "webhook="),
+        ("settings webhook-", "webhook-format="),
         ("node drain ''", &node.name),
     ] {
         let script = format!(

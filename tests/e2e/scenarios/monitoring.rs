@@ -2,6 +2,7 @@
 
 use bramble_tests::{Node, Server, e2e, eventually, require_programs, succeed};
 use serde_json::Value;
+use std::path::PathBuf;
 use std::process::Command;
 
 /// A webhook receiver that appends each request body to a file as one line.
@@ -11,23 +12,76 @@ class Receiver(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
         body = self.rfile.read(int(self.headers['Content-Length']))
         open(sys.argv[1], 'ab').write(body + b'\\n')
-        self.send_response(200)
+        self.send_response(301 if self.path == '/moved' else 200)
+        self.send_header('Location', '/')
         self.end_headers()
     def do_GET(self):
+        open(sys.argv[1], 'a').write(f'GET {self.path}\\n')
         self.send_response(200)
         self.end_headers()
 http.server.HTTPServer(('127.0.0.1', 9099), Receiver).serve_forever()
 ";
 
+fn start_receiver(node: &Node) -> (Server, PathBuf) {
+    let received = node.root().join("received");
+    let mut receiver = Server::command(node, "python3");
+    receiver.args(["-c", RECEIVER]).arg(&received);
+    (
+        Server::start(node, receiver, &node.root().join("receiver.log"), "http://127.0.0.1:9099/"),
+        received,
+    )
+}
+
+#[e2e]
+fn notifications_have_formats_recoveries_heartbeats_and_an_alert_of_their_own() {
+    require_programs(&["python3"]);
+    let mut node = Node::builder().prepare();
+    node.set_timer("webhook-delay", std::time::Duration::from_secs(1));
+    node.up();
+    let (_receiver, received) = start_receiver(&node);
+    let receive = |text: &str| {
+        eventually(text, || std::fs::read_to_string(&received).ok()?.contains(text).then_some(()))
+    };
+    assert!(node.fails(&["notification", "test"]).contains("settings webhook=URL"));
+    node.succeeds(&[
+        "settings",
+        "webhook=http://127.0.0.1:9099/moved",
+        "heartbeat-url=http://127.0.0.1:9099/ping",
+    ]);
+    receive("GET /ping");
+    assert!(node.fails(&["notification", "test"]).contains("301"));
+    node.doctor_reports("the last request to the webhook failed");
+    node.succeeds(&["settings", "webhook=http://127.0.0.1:9099/?chat_id=-7"]);
+    for (format, expected) in [
+        ("gotify", r#""message":"cluster: this is a test"#),
+        ("slack", r#"{"text":"cluster: this is a test notification (no action is needed)"}"#),
+        ("discord", r#""allowed_mentions":{"parse":[]}"#),
+        ("telegram", r#""chat_id":"-7""#),
+        ("alertmanager", r#""alertname":"test""#),
+        ("ntfy", "\ncluster: this is a test"),
+    ] {
+        node.succeeds(&["settings", &format!("webhook-format={format}")]);
+        node.succeeds(&["notification", "test"]);
+        receive(expected);
+    }
+    assert!(!node.succeeds(&["status"]).contains("webhook"));
+    node.api("PUT", "/v1/bramble/jobs/broken", Some(r#"{"command": "exit 1", "retries": 0}"#))
+        .expect(200);
+    node.api("POST", "/v1/bramble/jobs/broken/runs", None).expect(201);
+    receive("\nbroken: the last run");
+    node.api("DELETE", "/v1/bramble/jobs/broken", None).expect(204);
+    receive("\nResolved: broken: the last run");
+    assert!(
+        node.succeeds(&["events", "broken", "--since", "1h"])
+            .contains("recovered from the alert job-failed")
+    );
+}
+
 #[e2e]
 fn a_webhook_is_set_for_the_cluster_without_a_restart() {
     require_programs(&["python3"]);
     let mut node = Node::start();
-    let received = node.root().join("received");
-    let mut receiver = Server::command(&node, "python3");
-    receiver.args(["-c", RECEIVER]).arg(&received);
-    let _receiver =
-        Server::start(&node, receiver, &node.root().join("receiver.log"), "http://127.0.0.1:9099/");
+    let (_receiver, received) = start_receiver(&node);
     let is_delivered = |node: &Node, job: &str| {
         let path = format!("/v1/bramble/jobs/{job}");
         node.api("PUT", &path, Some(r#"{"command": "exit 1", "retries": 0}"#)).expect(200);
@@ -66,11 +120,7 @@ fn alerts_are_delivered_to_the_webhook() {
     let mut node = node.env("SSL_CERT_FILE", "/dev/null".as_ref()).prepare();
     node.set_timer("webhook-delay", std::time::Duration::from_secs(1));
     node.up();
-    let received = node.root().join("told");
-    let mut receiver = Server::command(&node, "python3");
-    receiver.args(["-c", RECEIVER]).arg(&received);
-    let receiver =
-        Server::start(&node, receiver, &node.root().join("receiver.log"), "http://127.0.0.1:9099/");
+    let (receiver, received) = start_receiver(&node);
     let big = r#"{"id": "/big", "cmd": "true", "cpus": 9999, "mem": 16}"#;
     node.api("POST", "/v2/apps", Some(big)).expect(201);
     // The host may have problems of its own, such as a full disk.

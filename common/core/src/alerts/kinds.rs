@@ -128,6 +128,10 @@ alert_kinds! {
     /// A [certificate](../guides/http.md#check-certificates) is missing, invalid or about to
     /// expire, or an ACME order failed.
     Certificate: "certificate", Cluster, Short;
+    /// The last request to the [webhook](../guides/monitoring.md#webhook) failed. This alert is not sent there.
+    WebhookFailed: "webhook-failed", Cluster, Short;
+    /// The last request to the [heartbeat URL](../guides/monitoring.md#heartbeat) failed.
+    HeartbeatFailed: "heartbeat-failed", Cluster, Long;
     /// An app's tasks exit repeatedly.
     AppFails: "app-fails", Workload, Short;
     /// A task fails its health check, or has not passed it within 30 seconds.

@@ -237,6 +237,10 @@ operations! {
         /// Change cluster settings
         PATCH ChangeSettings: Admin ?(force: bool, node: Option<String>), Settings => 200 Settings;
     }
+    "/v1/bramble/notifications/test" () Leader {
+        /// Send a test alert and a heartbeat, and list the settings that were tested
+        POST TestNotifications: Admin => 200 Vec<String>;
+    }
     "/v1/bramble/whoami" () Leader {
         /// Get the current user and its roles
         GET GetCurrentUser: View => 200 WhoAmI;

@@ -9,6 +9,7 @@ mod table;
 
 pub use hints::{how_to_allow, turn_on};
 pub use network::transport_name;
+pub use parse::WebhookFormat;
 pub use table::*;
 
 use std::ops::Deref;

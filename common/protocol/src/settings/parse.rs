@@ -99,6 +99,26 @@ pub fn http_url(text: &str) -> Parsed<Option<String>> {
     )
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum WebhookFormat {
+    #[default]
+    Generic,
+    Ntfy,
+    Gotify,
+    Slack,
+    Discord,
+    Telegram,
+    Alertmanager,
+}
+
+pub fn webhook_format(text: &str) -> Parsed<WebhookFormat> {
+    expect(
+        serde_json::from_value(text.to_ascii_lowercase().into()).ok(),
+        "generic, ntfy, gotify, slack, discord, telegram or alertmanager",
+    )
+}
+
 pub fn acme_url(text: &str) -> Parsed<Option<String>> {
     optional_if(
         text,

@@ -83,6 +83,12 @@ settings! {
         DEFAULT_NETWORK_NAME = "default-network-name", "", Masters, Value("NAME") => optional -> Option<String>;
         /// The URL that receives [alerts](../guides/monitoring.md#webhook).
         WEBHOOK = "webhook", "", Masters, Value("URL"), secret => http_url -> Option<String>;
+        /// The webhook's [format](../guides/monitoring.md#webhook): `generic`, `ntfy`, `gotify`, `slack`, `discord`,
+        /// `telegram` or `alertmanager`.
+        WEBHOOK_FORMAT = "webhook-format", "generic", Masters, Value("FORMAT") => webhook_format -> super::WebhookFormat;
+        /// A URL that the leader requests every minute, so that a monitor notices when the
+        /// [whole site is down](../guides/monitoring.md#heartbeat).
+        HEARTBEAT_URL = "heartbeat-url", "", Masters, Value("URL"), secret => http_url -> Option<String>;
     }
     "Resources and containers" {
         /// The resources to offer, such as `cpus:2;mem:1024;disk:5000;gpus:1;ports:[31000-32000]`. Sizes are in MiB,

@@ -14,6 +14,7 @@ use bramble_core::model::DEFAULT_API_PORT;
 use bramble_core::model::{ClusterSettings, State};
 use bramble_core::typo::closest_match;
 use bramble_master::acme::AcmeServer;
+use bramble_master::notifications::Notifier;
 use bramble_master::settings::Settings;
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::secret::Secret;
@@ -104,6 +105,10 @@ pub(crate) async fn patch(
         }
     }
     Ok(get(call, node))
+}
+
+pub(crate) async fn test_notifications(call: &RequestContext) -> Result<Reply, ApiError> {
+    Ok(reply::json(StatusCode::OK, &Notifier(call.api().leader()?).test().await?))
 }
 
 /// Settings are stored by name. This also accepts an abbreviated ID.

@@ -4,7 +4,7 @@ use crate::testing::state::{AGENT, add_agent, add_app, running};
 use crate::testing::{Node, Setup};
 use bramble_core::alerts::{Alert, AlertKind, AlertScope, AlertSubject};
 use bramble_core::model::{AgentId, AppId, GroupId, JobName, Role};
-use bramble_master::webhook::{Deliveries, delay};
+use bramble_master::notifications::{AlertTracker, delay};
 use serde_json::{Value, json};
 use std::fmt::Write;
 use tokio::time::Instant;
@@ -70,10 +70,18 @@ async fn assert_in_every_output(node: &Node, alert: &Alert) {
     ] {
         assert_eq!(metrics.lines().filter(|other| *other == line).count(), 1, "{line}");
     }
-    let (mut deliveries, now) = (Deliveries::default(), Instant::now());
-    let active = node.api.alerts_to_report().await.unwrap();
-    deliveries.due(active.clone(), now);
-    assert!(deliveries.due(active, now + delay(alert.kind)).contains(alert), "webhook: {kind}");
+    let (mut tracker, now) = (AlertTracker::default(), Instant::now());
+    let (active, journal) =
+        (node.api.alerts_to_report().await.unwrap(), &node.api.master().unwrap().journal);
+    tracker.update(journal, active.clone(), now);
+    assert!(
+        tracker.update(journal, active, now + delay(alert.kind)).firing.contains(alert),
+        "webhook: {kind}"
+    );
+    assert!(
+        node.get("/v1/bramble/events").await.text.contains(&format!("alert {kind}:")),
+        "journal: {kind}"
+    );
 }
 
 #[tokio::test]
@@ -115,7 +123,7 @@ fn the_reference_is_current() {
 
 <!-- Generated from common/core/src/alerts/kinds.rs by a test. -->
 
-[Monitoring](../guides/monitoring.md#alerts) lists where alerts appear. The webhook receives an alert once it has been
+[Monitoring](../guides/monitoring.md#alerts) lists where alerts appear. The journal and the webhook receive an alert once it has been
 active for its delay.
 "
     .to_string();

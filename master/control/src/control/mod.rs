@@ -53,7 +53,7 @@ pub struct Control {
 }
 
 impl Control {
-    pub(crate) fn leader(&self) -> Leader {
+    pub fn leader(&self) -> Leader {
         let Self { store, propose, streams, leader_state, vault, .. } = self.clone();
         Leader { store, propose, streams, leader_state, vault }
     }

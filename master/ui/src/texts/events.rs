@@ -41,6 +41,7 @@ texts! {
     no_events: "No events yet", "아직 이벤트가 없습니다", "还没有事件", "イベントはまだありません";
     search_events: "App, job or node", "앱, 작업 또는 노드", "应用、作业或节点", "アプリ、ジョブ、ノード";
     severity: "Severity", "심각도", "级别", "重大度";
+    test_notifications: "Send test notification", "테스트 알림 보내기", "发送测试通知", "テスト通知を送信";
     warnings_and_errors: "Warnings and errors", "경고 및 오류", "警告和错误", "警告とエラー";
     with_token(name): "token {name}", "토큰 {name}", "令牌 {name}", "トークン {name}";
 }

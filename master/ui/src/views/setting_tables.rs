@@ -1,6 +1,6 @@
 //! The settings that the cluster stores, with dialogs that change them.
 
-use crate::components::{Form, Input, Select, Table, opener, section, template};
+use crate::components::{Action, Form, Input, Select, Table, opener, section, template};
 use crate::context::Context;
 use bramble_protocol::operations as op;
 use bramble_protocol::settings::stored::{self, DEFAULT};
@@ -41,7 +41,10 @@ pub(super) fn cluster(context: &Context<'_>) -> Markup {
     }
     section(
         t.cluster_settings(),
-        html! { div { @for dialog in dialogs { (dialog) } } },
+        html! { div {
+            (Action::new(t.test_notifications(), op::TestNotifications::new()).button())
+            @for dialog in dialogs { (dialog) }
+        } },
         table.finish(t),
     )
 }

@@ -1,0 +1,183 @@
+//! Reports alerts to the journal and the webhook, and sends heartbeats.
+
+mod format;
+mod http;
+mod outbox;
+mod tracker;
+
+pub use http::DeliveryError;
+pub use tracker::{AlertTracker, delay};
+
+use crate::journal::Journal;
+use crate::leader::Leader;
+use bramble_core::alerts::{Alert, AlertKind, AlertSubject};
+use bramble_protocol::native::AlertView;
+use bramble_protocol::settings::{HEARTBEAT_URL, Setting, WEBHOOK, WEBHOOK_FORMAT, WebhookFormat};
+use format::Notice;
+use outbox::Outbox;
+use std::time::Duration;
+use thiserror::Error;
+use tokio::time::{Instant, sleep};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
+const WEBHOOK_REMEDY: &str =
+    "check the settings webhook and webhook-format, and run `bramble notification test`";
+const HEARTBEAT_REMEDY: &str =
+    "check the setting heartbeat-url, and run `bramble notification test`";
+
+#[derive(Debug, Error)]
+pub enum NotificationError {
+    #[error(
+        "neither webhook nor heartbeat-url is set. Set one with `bramble settings webhook=URL`"
+    )]
+    NotConfigured,
+    #[error(
+        "the request to the webhook failed: {0}. Check the settings webhook and webhook-format"
+    )]
+    Webhook(DeliveryError),
+    #[error("the heartbeat failed: {0}. Check the setting heartbeat-url")]
+    Heartbeat(DeliveryError),
+}
+
+#[derive(PartialEq)]
+struct Webhook {
+    url: String,
+    format: WebhookFormat,
+}
+
+pub struct Notifier(pub Leader);
+
+impl Notifier {
+    /// Runs on every master. `alerts` returns `None` on a follower. A new leader, URL or format delivers the
+    /// active alerts again.
+    pub async fn report_alerts<F: Future<Output = Option<Vec<Alert>>>>(
+        &self,
+        journal: &Journal,
+        alerts: impl Fn() -> F,
+    ) {
+        let (mut tracker, mut outbox) = (AlertTracker::default(), Outbox::default());
+        let mut webhook = self.webhook();
+        loop {
+            if std::mem::replace(&mut webhook, self.webhook()) != webhook {
+                outbox = Outbox::default();
+            }
+            let changes =
+                alerts().await.map(|active| tracker.update(journal, active, Instant::now()));
+            if changes.is_none() {
+                (tracker, outbox) = <_>::default();
+            }
+            match webhook.as_ref().zip(changes) {
+                Some((webhook, changes)) => outbox.deliver(self, webhook, changes).await,
+                None => self.0.leader_state.alerts.set(AlertKind::WebhookFailed, Vec::new()),
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Runs on the leader, so that a cluster without a quorum counts as down.
+    pub async fn send_heartbeats(&self) {
+        loop {
+            let (url, began) = (self.url(HEARTBEAT_URL), Instant::now());
+            let _raised_as_alert = self.send_heartbeat().await;
+            while began.elapsed() + POLL_INTERVAL < HEARTBEAT_INTERVAL
+                && self.url(HEARTBEAT_URL) == url
+            {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Sends a test alert and a heartbeat, and returns the names of the settings that were tested.
+    ///
+    /// # Errors
+    /// Nothing is configured, or a request fails.
+    pub async fn test(&self) -> Result<Vec<&'static str>, NotificationError> {
+        let mut tested = Vec::new();
+        let heartbeat = self.send_heartbeat().await;
+        if let Some(webhook) = self.webhook() {
+            let [kind, subject, what, remedy] =
+                ["test", "cluster", "this is a test notification", "no action is needed"]
+                    .map(String::from);
+            let (_, result) =
+                self.post(&webhook, &[AlertView { kind, subject, what, remedy }], false).await;
+            result.map_err(NotificationError::Webhook)?;
+            tested.push(WEBHOOK.name);
+        }
+        heartbeat.map_err(NotificationError::Heartbeat)?;
+        tested.extend(self.url(HEARTBEAT_URL).map(|_| HEARTBEAT_URL.name));
+        if tested.is_empty() { Err(NotificationError::NotConfigured) } else { Ok(tested) }
+    }
+
+    async fn send_heartbeat(&self) -> Result<(), DeliveryError> {
+        let result = match self.url(HEARTBEAT_URL) {
+            Some(url) => async { http::send(http::get(&url)?).await }.await,
+            None => Ok(()),
+        };
+        self.set_alert(
+            AlertKind::HeartbeatFailed,
+            "the last heartbeat failed",
+            HEARTBEAT_REMEDY,
+            &result,
+        );
+        result
+    }
+
+    /// Sends one request, and returns the number of alerts in it.
+    async fn post(
+        &self,
+        Webhook { url, format }: &Webhook,
+        alerts: &[AlertView],
+        have_ended: bool,
+    ) -> (usize, Result<(), DeliveryError>) {
+        let store = &self.0.store;
+        let cluster = store.read(|state| state.cluster.as_ref().map(|record| record.id.clone()));
+        let notice = Notice { cluster, alerts, ended_at: have_ended.then(|| store.date()) };
+        let (count, result) =
+            match http::post(url).map(|request| notice.fill(request, *format, url)) {
+                Ok((request, count)) => (count, http::send(request).await),
+                Err(error) => (0, Err(error)),
+            };
+        if let Err(error) = &result {
+            tracing::warn!(%error, retry = error.is_retryable(), "failed to deliver alerts to the webhook");
+        }
+        self.set_alert(
+            AlertKind::WebhookFailed,
+            "the last request to the webhook failed",
+            WEBHOOK_REMEDY,
+            &result,
+        );
+        (count, result)
+    }
+
+    fn set_alert(
+        &self,
+        kind: AlertKind,
+        what: &str,
+        remedy: &str,
+        result: &Result<(), DeliveryError>,
+    ) {
+        let alert = result
+            .as_ref()
+            .err()
+            .map(|error| AlertSubject::Cluster.alert(kind, format!("{what}: {error}"), remedy));
+        self.0.leader_state.alerts.set(kind, Vec::from_iter(alert));
+    }
+
+    fn webhook(&self) -> Option<Webhook> {
+        Some(Webhook { url: self.url(WEBHOOK)?, format: self.0.store.setting(WEBHOOK_FORMAT) })
+    }
+
+    fn url(&self, setting: Setting<Option<String>>) -> Option<String> {
+        let Leader { store, vault, .. } = &self.0;
+        store.read(|state| {
+            let settings = store.settings(state);
+            if settings.is_own(&setting) {
+                return settings.get(setting);
+            }
+            state.settings.masters.get(setting.name)?;
+            let secret = vault.open(state, &setting.secret_name()).ok()??;
+            String::from_utf8(secret.expose().to_vec()).ok()
+        })
+    }
+}

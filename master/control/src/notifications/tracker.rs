@@ -1,0 +1,135 @@
+//! Decides when an alert has begun and ended, and records both in the journal.
+
+use crate::journal::Journal;
+use bramble_core::alerts::{Alert, AlertKind, AlertSubject, WebhookDelay};
+use bramble_core::model::AppId;
+use bramble_protocol::journal::{Activity, AlertKey, Record};
+use bramble_protocol::native::AlertView;
+use bramble_storage::Timer;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a problem must persist before it is reported, so that a reboot does not trigger an
+/// alert.
+const ALERT_DELAY: Timer = Timer::new("webhook-delay", Duration::from_secs(20));
+const LONG_ALERT_DELAY: Duration = Duration::from_secs(5 * 60);
+/// A new leader takes up to this long to find the problems that its predecessor has reported.
+const REDISCOVERY: Duration = Duration::from_secs(90);
+
+#[derive(Default)]
+pub struct AlertTracker {
+    /// When each active alert was first seen. The text is not part of the key, because it may contain a reading.
+    active_since: BTreeMap<AlertKey, Instant>,
+    /// When each alert that the journal has as open will end, unless it is active again by then.
+    ends_at: BTreeMap<AlertKey, Instant>,
+}
+
+#[derive(Default)]
+pub struct AlertChanges {
+    /// All alerts that have been active for their delay.
+    pub firing: Vec<Alert>,
+    pub ended: Vec<AlertView>,
+}
+
+pub fn delay(kind: AlertKind) -> Duration {
+    match kind.webhook_delay() {
+        WebhookDelay::Immediate => Duration::ZERO,
+        WebhookDelay::Short => ALERT_DELAY.duration(),
+        WebhookDelay::Long => LONG_ALERT_DELAY,
+    }
+}
+
+pub(super) fn key_of(alert: &Alert) -> AlertKey {
+    AlertKey { kind: alert.kind.name().into(), subject: alert.subject.name().into() }
+}
+
+impl AlertTracker {
+    pub fn update(&mut self, journal: &Journal, active: Vec<Alert>, now: Instant) -> AlertChanges {
+        let previous = std::mem::take(&mut self.active_since);
+        let ends_at = std::mem::take(&mut self.ends_at);
+        let hides_others = active
+            .iter()
+            .any(|alert| matches!(alert.kind, AlertKind::NoQuorum | AlertKind::NodeRefused));
+        let mut open = journal.open_alerts();
+        let mut changes = AlertChanges::default();
+        for alert in active {
+            let key = key_of(&alert);
+            let since = previous.get(&key).copied().unwrap_or(now);
+            self.active_since.insert(key.clone(), since);
+            if now - since >= delay(alert.kind) {
+                open.entry(key).or_insert_with(|| raise(journal, &alert));
+                changes.firing.push(alert);
+            }
+        }
+        open.retain(|key, _| !hides_others && !self.active_since.contains_key(key));
+        for (key, record) in open {
+            // A crashing app looks healthy for a moment after each start.
+            let wait =
+                if previous.contains_key(&key) { ALERT_DELAY.duration() } else { REDISCOVERY };
+            let end = ends_at.get(&key).copied().unwrap_or(now + wait);
+            if now < end {
+                self.ends_at.insert(key, end);
+            } else if let Activity::AlertRaised { what, .. } = record.activity {
+                journal.record(Record {
+                    activity: Activity::AlertEnded { key: key.clone() },
+                    ..record
+                });
+                changes.ended.push(AlertView {
+                    kind: key.kind,
+                    subject: key.subject,
+                    what,
+                    remedy: String::new(),
+                });
+            }
+        }
+        changes
+    }
+}
+
+fn raise(journal: &Journal, alert: &Alert) -> Record {
+    let activity = Activity::AlertRaised { key: key_of(alert), what: alert.what.clone() };
+    let record = match &alert.subject {
+        AlertSubject::Cluster => Record::new(activity),
+        AlertSubject::Node { name, .. } => Record::new(activity).on(name),
+        AlertSubject::App(id) => Record::of(id, activity),
+        AlertSubject::Job(name) => Record::of(&name.path(), activity),
+        // Several groups may share these.
+        AlertSubject::Volume(_) | AlertSubject::Image(_) | AlertSubject::Host(_) => {
+            Record::of(&AppId::new("/"), activity)
+        }
+    };
+    journal.record(record.clone());
+    record
+}
+
+#[test]
+fn an_alert_begins_after_its_delay_and_ends_once_also_under_a_new_leader() {
+    use AlertKind::{DiskFull, JobFailed, NoQuorum};
+    let directory = tempfile::tempdir().unwrap();
+    let clock = crate::store::Store::new(<_>::default()).clock().clone();
+    let journal = Journal::open(directory.path(), &bramble_core::model::NodeId::new("a"), clock);
+    let (mut trackers, start) = (<[AlertTracker; 2]>::default(), Instant::now());
+    for (leader, seconds, kinds, firing, ended) in [
+        (0, 0, &[DiskFull, JobFailed][..], 1, 0),
+        (0, 19, &[DiskFull, JobFailed], 1, 0),
+        (0, 20, &[DiskFull, JobFailed], 2, 0),
+        (0, 22, &[DiskFull], 1, 0),
+        (0, 42, &[DiskFull], 1, 1),
+        (1, 500, &[NoQuorum], 0, 0),
+        (1, 502, &[], 0, 0),
+        (1, 590, &[], 0, 0),
+        (1, 592, &[], 0, 1),
+        (1, 900, &[], 0, 0),
+    ] {
+        let active =
+            kinds.iter().map(|kind| AlertSubject::Cluster.alert(*kind, seconds.to_string(), ""));
+        let changes = trackers[leader].update(
+            &journal,
+            active.collect(),
+            start + Duration::from_secs(seconds),
+        );
+        assert_eq!((changes.firing.len(), changes.ended.len()), (firing, ended), "{seconds}");
+    }
+    assert_eq!(journal.query(&<_>::default(), None, 99).len(), 4);
+}
