@@ -377,6 +377,7 @@ impl Agent {
         let hardware = watcher.watch();
         let device_task = tokio::spawn(follow_devices(hardware.clone(), reconciling.clone()));
         let monitor = HostMonitor {
+            sandboxes: streams.sandboxes.clone(),
             network,
             gateway: gateway.clone(),
             runtime: streams.runtime.clone(),

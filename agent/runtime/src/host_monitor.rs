@@ -23,8 +23,8 @@ use tokio::time::sleep;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Interval for restoring the routes and rules that other software has changed.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
-/// Number of passes between Wi-Fi checks, which are less frequent because they spawn a process.
-const WIFI_PASSES: u64 = 12;
+/// Number of passes between the costly checks: Wi-Fi, which spawns a process, and old sandboxes.
+const SLOW_PASSES: u64 = 12;
 /// `iw` is looked up in PATH first, then in the directories that a PATH without sbin lacks.
 const IW_PROGRAMS: [&str; 3] = ["iw", "/usr/sbin/iw", "/sbin/iw"];
 
@@ -33,6 +33,7 @@ pub(crate) struct HostMonitor {
     pub gateway: Gateway,
     pub runtime: Runtime,
     pub volumes: Volumes,
+    pub sandboxes: crate::sandboxes::Sandboxes,
     pub allocated: watch::Receiver<Allocated>,
     /// The directory to which a damaged ledger is moved.
     pub damaged_ledger: PathBuf,
@@ -108,9 +109,11 @@ impl HostMonitor {
         let mut reported = Vec::new();
         let disk = pressure::describe_disk(&self.sysfs, &self.data_dir);
         for pass in 0_u64.. {
-            if pass % WIFI_PASSES == 0 {
+            if pass % SLOW_PASSES == 0 {
                 configuration = wifi_alerts(&self.sysfs).await;
                 configuration.extend(frequency_alert(&self.sysfs));
+                let sandboxes = self.sandboxes.clone();
+                drop(tokio::task::spawn_blocking(move || sandboxes.remove_excess()));
             }
             sleep(INTERVAL).await;
             let mut alerts = self.network.alerts().await;

@@ -4,12 +4,16 @@
 //! Owns their names and garbage collection. Never touches the directories of a running task.
 
 mod log;
+mod merged_log;
+mod retention;
 pub mod work_root;
 
 pub use log::{LogError, LogReader};
+pub use merged_log::MergedLog;
 
 use bramble_core::model::TaskId;
 use parking_lot::Mutex;
+use retention::Exited;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirBuilder, Metadata};
 use std::io;
@@ -19,17 +23,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 use thiserror::Error;
 
-/// Maximum number of retained sandboxes of exited tasks.
-pub const RETAINED_MAX: usize = 50;
-/// Number of apps and jobs whose latest sandbox is retained beyond that limit, so that a job that
-/// runs every minute does not evict the output of a nightly job.
-const OWNERS_MAX: usize = 200;
-/// Maximum total size of retained sandboxes of exited tasks, in bytes.
-pub const RETAINED_BYTES_MAX: u64 = 1024 * 1024 * 1024;
-/// Maximum time a sandbox is retained after its last modification.
-pub const RETAINED_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-/// A greater age is treated as a wall clock jump, and only the count and size limits apply.
-const PLAUSIBLE_AGE_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 /// Sandboxes newer than this are never collected, because their task may not be in the keep list
 /// yet.
 const GC_GRACE_PERIOD: Duration = Duration::from_secs(60);
@@ -76,6 +69,8 @@ pub struct Sandboxes {
     /// When this process created each sandbox, on a monotonic clock. Entries expire after
     /// `GC_GRACE_PERIOD`.
     created_at: Arc<Mutex<BTreeMap<TaskId, Instant>>>,
+    /// The sandboxes that no task uses. They do not change, so each is measured once.
+    exited: Arc<Mutex<BTreeMap<TaskId, Exited>>>,
 }
 
 impl Sandboxes {
@@ -89,7 +84,7 @@ impl Sandboxes {
         let work_dir = work_root.join(work_root::WORK_DIR);
         create(&sandboxes, MODE_PRIVATE)?;
         create(&work_dir, MODE_PRIVATE)?;
-        Ok(Self { sandboxes, work: work_dir, created_at: Arc::default() })
+        Ok(Self { sandboxes, work: work_dir, created_at: Arc::default(), exited: Arc::default() })
     }
 
     /// Returns the path of a task's sandbox, whether or not it exists.
@@ -116,6 +111,7 @@ impl Sandboxes {
         let name = file_name(id)?;
         let (sandbox, work_dir) = (self.sandboxes.join(name), self.work.join(name));
         self.created_at.lock().insert(id.clone(), Instant::now());
+        self.exited.lock().remove(id);
         create(&sandbox, MODE_SANDBOX)?;
         create(&work_dir, MODE_PRIVATE)?;
         Ok((sandbox, work_dir))
@@ -165,80 +161,72 @@ impl Sandboxes {
         remove(&self.work_dir(id)?)
     }
 
-    /// Removes the sandboxes of exited tasks that exceed the count, size or age limits, oldest
-    /// first.
+    /// Records that all tasks but those in `keep` have exited, and applies the retention limits.
     ///
     /// # Errors
-    /// The parent directory cannot be listed. A failed removal is not an error and is retried next
-    /// time.
+    /// The parent directory cannot be listed.
     pub fn sweep(&self, keep: &BTreeSet<TaskId>) -> Result<(), SandboxError> {
-        self.sweep_at(keep, SystemTime::now(), Instant::now())
+        self.find_exited(keep, Instant::now())?;
+        self.remove_excess();
+        Ok(())
     }
 
-    fn sweep_at(
-        &self,
-        keep: &BTreeSet<TaskId>,
-        now: SystemTime,
-        at: Instant,
-    ) -> Result<(), SandboxError> {
-        let mut exited = self.exited_sandboxes(keep, at)?;
-        exited.sort_by_key(|(_, changed)| std::cmp::Reverse(*changed));
-        let (mut bytes, mut owners) = (0u64, BTreeSet::new());
-        for (count, (path, changed)) in exited.into_iter().enumerate() {
-            // If the clock was set back, ages are negative; they count as zero.
-            let age = now.duration_since(changed).unwrap_or_default();
-            let expired = age > RETAINED_AGE_MAX && age < PLAUSIBLE_AGE_MAX;
-            let is_latest = owners.len() < OWNERS_MAX
-                && owner(&path).is_some_and(|owner_id| owners.insert(owner_id));
-            if (count < RETAINED_MAX || is_latest) && !expired {
-                bytes = bytes.saturating_add(bytes_in(&path));
-                if bytes <= RETAINED_BYTES_MAX {
-                    continue;
-                }
+    fn find_exited(&self, keep: &BTreeSet<TaskId>, at: Instant) -> Result<(), SandboxError> {
+        self.created_at
+            .lock()
+            .retain(|_, created_at| at.saturating_duration_since(*created_at) < GC_GRACE_PERIOD);
+        self.exited.lock().retain(|id, _| !keep.contains(id));
+        let is_in_use = |id: &TaskId| keep.contains(id) || self.created_at.lock().contains_key(id);
+        for id in self
+            .list()?
+            .into_iter()
+            .filter(|id| !is_in_use(id) && !self.exited.lock().contains_key(id))
+        {
+            let path = self.sandbox(&id)?;
+            let changed = last_change(&path);
+            let created = path
+                .metadata()
+                .and_then(|metadata| metadata.created().or_else(|_| metadata.modified()));
+            let lifetime = changed.duration_since(created.unwrap_or(changed)).unwrap_or_default();
+            let measured = Exited { changed, lifetime, bytes: bytes_in(&path) };
+            let mut exited = self.exited.lock();
+            // The task may have been restarted during the measurement.
+            if !is_in_use(&id) {
+                exited.insert(id, measured);
             }
-            tracing::debug!(path = %path.display(), "removing an old sandbox");
-            if let Err(error) = remove(&path) {
+        }
+        Ok(())
+    }
+
+    /// Applies the retention limits to the tasks that had exited at the last sweep, which also retries a failure.
+    pub fn remove_excess(&self) {
+        let is_disk_full = crate::hardware::is_disk_nearly_full(&self.sandboxes);
+        let exited = self.exited.lock().clone();
+        let excess = retention::excess(&exited, is_disk_full, SystemTime::now());
+        for id in excess.into_iter().filter(|id| self.exited.lock().remove(id).is_some()) {
+            if let Err(error) = self.sandbox(id).and_then(|path| remove(&path)) {
                 tracing::warn!(
                     error = &error as &dyn std::error::Error,
                     "failed to remove sandbox"
                 );
             }
         }
-        Ok(())
     }
 
-    /// Returns the sandboxes that are neither in `keep` nor new, with their last modification
-    /// times.
-    fn exited_sandboxes(
-        &self,
-        keep: &BTreeSet<TaskId>,
-        at: Instant,
-    ) -> Result<Vec<(PathBuf, SystemTime)>, SandboxError> {
-        let recent = {
-            let mut created_at = self.created_at.lock();
-            created_at.retain(|_, created_at| {
-                at.saturating_duration_since(*created_at) < GC_GRACE_PERIOD
-            });
-            created_at.clone()
-        };
-        let is_retained = |name: TaskId| keep.contains(&name) || recent.contains_key(&name);
-        let list_error = |source| SandboxError::List { path: self.sandboxes.clone(), source };
-        let mut exited = Vec::new();
-        for entry in std::fs::read_dir(&self.sandboxes).map_err(list_error)? {
-            let entry = entry.map_err(list_error)?;
-            if !entry.file_name().to_str().is_some_and(|name| is_retained(TaskId::new(name))) {
-                let path = entry.path();
-                let changed = last_change(&path);
-                exited.push((path, changed));
-            }
-        }
-        Ok(exited)
+    fn list(&self) -> Result<Vec<TaskId>, SandboxError> {
+        let entries = std::fs::read_dir(&self.sandboxes)
+            .map_err(|source| SandboxError::List { path: self.sandboxes.clone(), source })?;
+        Ok(entries
+            .flatten()
+            .filter_map(|entry| entry.file_name().into_string().ok())
+            .map(TaskId::new)
+            .collect())
     }
-}
 
-/// Returns the app or job that a sandbox belongs to, taken from the task ID.
-fn owner(sandbox: &Path) -> Option<String> {
-    Some(sandbox.file_name()?.to_str()?.rsplit_once(".instance-")?.0.to_string())
+    fn changed_at(&self, id: &TaskId) -> SystemTime {
+        let measured = self.exited.lock().get(id).map(|exited| exited.changed);
+        measured.unwrap_or_else(|| last_change(&self.sandboxes.join(id.as_str())))
+    }
 }
 
 fn file_name(id: &TaskId) -> Result<&str, SandboxError> {
@@ -358,49 +346,22 @@ mod tests {
     }
 
     #[test]
-    fn sweep_removes_old_and_excess_sandboxes_but_not_active_or_new_ones() {
+    fn a_sweep_spares_active_new_and_restarted_tasks() {
         let data = tempfile::tempdir().unwrap();
         let sandboxes = Sandboxes::open(data.path(), data.path()).unwrap();
-        for n in 0..RETAINED_MAX + 10 {
-            sandboxes.create(&id(&format!("t{n:03}"))).unwrap();
+        let long_ago = SystemTime::now() - retention::AGE_MAX * 2;
+        for name in ["active", "exited", "restarted"] {
+            fs::File::open(sandboxes.create(&id(name)).unwrap().0)
+                .unwrap()
+                .set_modified(long_ago)
+                .unwrap();
         }
-        let keep = BTreeSet::from([id("t000")]);
-        let all = names(&data.path().join("sandboxes"));
-        let (now, at) = (SystemTime::now(), Instant::now());
-        let year = Duration::from_secs(365 * 24 * 3600);
-        for jump in [now, now + year * 73, now - year * 30] {
-            sandboxes.sweep_at(&keep, jump, at).unwrap();
-            assert_eq!(names(&data.path().join("sandboxes")), all, "all are in the grace period");
-        }
-
-        let later = at + GC_GRACE_PERIOD * 2;
-        sandboxes.sweep_at(&keep, now - year * 30, later).unwrap();
-        let remaining = names(&data.path().join("sandboxes"));
-        assert_eq!(remaining.len(), RETAINED_MAX + 1);
-        assert!(remaining.contains(&"t000".to_string()));
-
-        sandboxes.sweep_at(&keep, now + year * 73, later).unwrap();
-        assert_eq!(names(&data.path().join("sandboxes")), remaining, "clock jumps are ignored");
-        sandboxes.sweep_at(&keep, now + RETAINED_AGE_MAX * 2, later).unwrap();
-        assert_eq!(names(&data.path().join("sandboxes")), ["t000"]);
-    }
-
-    #[test]
-    fn a_frequent_job_does_not_displace_the_last_output_of_another() {
-        let data = tempfile::tempdir().unwrap();
-        let sandboxes = Sandboxes::open(data.path(), data.path()).unwrap();
-        let now = SystemTime::now();
-        let run = |job: &str, minutes_ago: u64| {
-            let task = id(&format!("@jobs_{job}.instance-{minutes_ago}._app.1"));
-            let (sandbox, _) = sandboxes.create(&task).unwrap();
-            let exited_at = now - Duration::from_secs(60 * minutes_ago);
-            fs::File::open(&sandbox).unwrap().set_modified(exited_at).unwrap();
-            sandbox
-        };
-        let (last, earlier) = (run("nightly", 600), run("nightly", 2040));
-        (0..100).for_each(|minutes| drop(run("often", minutes)));
-        sandboxes.sweep_at(&BTreeSet::new(), now, Instant::now() + GC_GRACE_PERIOD * 2).unwrap();
-        assert!(last.exists() && !earlier.exists());
-        assert_eq!(names(&data.path().join("sandboxes")).len(), RETAINED_MAX + 1);
+        let keep = BTreeSet::from([id("active")]);
+        sandboxes.sweep(&keep).unwrap();
+        assert_eq!(names(&data.path().join("sandboxes")).len(), 3, "all are in the grace period");
+        sandboxes.find_exited(&keep, Instant::now() + GC_GRACE_PERIOD * 2).unwrap();
+        sandboxes.create(&id("restarted")).unwrap();
+        sandboxes.remove_excess();
+        assert_eq!(names(&data.path().join("sandboxes")), ["active", "restarted"]);
     }
 }

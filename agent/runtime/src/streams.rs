@@ -32,6 +32,8 @@ pub(crate) const REQUEST_BYTES_MAX: usize = 256 * 1024;
 
 #[derive(Debug, Error)]
 pub enum StreamError {
+    #[error(transparent)]
+    Sandbox(#[from] crate::sandboxes::SandboxError),
     #[error("failed to exchange a frame")]
     Frame(#[from] FrameError),
     #[error("the stream closed before a request was received")]
@@ -100,6 +102,13 @@ impl Streams {
                 tokio::select! {
                     outcome = serve => outcome,
                     // The reader has closed its end.
+                    _ = reader_closed => Ok(()),
+                }
+            }
+            StreamRequest::QueryLogs(query) => {
+                let reader_closed = send.stopped();
+                tokio::select! {
+                    outcome = logs::serve_query(self.sandboxes.clone(), self.task_states.clone(), query, send) => outcome,
                     _ = reader_closed => Ok(()),
                 }
             }

@@ -99,8 +99,11 @@ pub enum ClientCommand {
     #[command(mut_arg("filter", |arg| arg.short('f')))]
     Ps(workloads::ps::PsArgs),
     /// Print the logs of a task, app or project
+    ///
+    /// An app's log spans its restarts, updates and nodes. In a pipe, and without --since, --until or --grep, it has
+    /// only the current tasks, and --tail applies to each of their streams.
     #[command(
-        after_help = "Examples:\n  bramble logs web -f\n  bramble logs web --stderr -n 100\n  bramble logs web --since 10m --timestamps"
+        after_help = "Examples:\n  bramble logs web -f\n  bramble logs web --stderr -n 100\n  bramble logs web --since 12h --grep error --timestamps"
     )]
     Logs(workloads::logs::LogsArgs),
     /// Run a command in a running task

@@ -108,3 +108,5 @@ pub const NODE_LOSS: Feature = Feature(12);
 pub const CORRECTED_DATES: Feature = Feature(12);
 /// Masters exchange their journals, and an app's history has its automatic rollbacks.
 pub const JOURNAL: Feature = Feature(12);
+/// An agent reads the logs of all of an app's tasks, including exited ones.
+pub const APP_LOGS: Feature = Feature(12);

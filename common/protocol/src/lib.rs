@@ -12,6 +12,7 @@ pub mod journal;
 pub mod json;
 pub mod kv;
 pub mod lines;
+pub mod logs;
 pub mod mesos;
 pub mod message;
 pub mod native;

@@ -495,6 +495,8 @@ pub enum StreamRequest {
     },
     /// Like [`VolumeRequest::Lend`], for an empty directory that is deleted afterward.
     LendScratch,
+    /// The reply is followed by [`crate::logs::LogFrame`]s. Requires `level::APP_LOGS`.
+    QueryLogs(crate::logs::LogQuery),
 }
 
 impl StreamRequest {
@@ -503,6 +505,7 @@ impl StreamRequest {
         matches!(
             self,
             Self::Logs { .. }
+                | Self::QueryLogs(_)
                 | Self::Exec { .. }
                 | Self::Volume { .. }
                 | Self::SaveImage { .. }

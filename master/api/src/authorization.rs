@@ -291,7 +291,7 @@ pub(super) fn permit_task(call: &RequestContext, task: &TaskId) -> Result<(), Ap
 
 /// Returns the path of the app that a task id belongs to.
 pub(super) fn app_of(task: &str) -> String {
-    let app = task.split_once(".instance-").map(|(app, _)| app.replace('_', "/"));
+    let app = task.rsplit_once(".instance-").map(|(app, _)| app.replace('_', "/"));
     format!("/{}", app.as_deref().unwrap_or(task))
 }
 

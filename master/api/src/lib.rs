@@ -25,6 +25,7 @@ mod jobs;
 mod limits;
 mod local_access;
 pub mod log_levels;
+mod log_merge;
 mod login;
 mod marathon;
 mod mesos;

@@ -1,12 +1,13 @@
-// The log viewer. The server sends the lines of each task and stream in order, and this merges them by time.
+// The log viewer. The server searches and merges the logs. New lines of different nodes are sorted here.
 import { socketUrl } from './api.js';
 import { all, element, one } from './dom.js';
 
-/** The number of lines that the viewer keeps, and initially requests for each task and stream. */
-const [LINES_MAX, TAIL] = [2000, 200];
-/** The number of lines of each task and stream in a download. */
+/** The number of lines that the viewer keeps, and initially requests for each app. */
+const [LINES_MAX, TAIL] = [2000, 500];
+/** The number of lines of each app in a download. */
 const DOWNLOAD_TAIL = 50000;
 const RETRY_MS = 2000;
+const TYPING_MS = 400;
 /** Rendering lays out every line, so a busy log pauses for a multiple of that time, up to a limit. */
 const [PAUSE_FACTOR, PAUSE_MS_MAX] = [15, 5000];
 const LINE = /^(\S+) (\S+) (stdout|stderr) (?:(\d{4}-\S+Z) )?(.*)$/s;
@@ -19,11 +20,22 @@ const CONTROL = /[\x00-\x08\x0b-\x1f\u202a-\u202e\u2066-\u2069]/g;
 let lines = [];
 /** @type {WebSocket | undefined} */
 let socket;
-let [currentUrl, timer, nextRender] = ['', 0, 0];
+let [currentUrl, timer, typingTimer, nextRender] = ['', 0, 0, 0];
+
+/** Returns the filters that the server applies, as a query string. */
+function filters() {
+  const query = new URLSearchParams();
+  if (one('#log-filter').value) query.set('grep', one('#log-filter').value);
+  for (const name of ['since', 'until']) {
+    const time = new Date(one(`#log-${name}`).value);
+    if (time.getTime() > 0) query.set(name, time.toISOString());
+  }
+  return query;
+}
 
 /** @param {string} url @param {string} query @param {(lines: Line[]) => void} receive */
 function open(url, query, receive) {
-  const opened = new WebSocket(socketUrl(`${url}${url.includes('?') ? '&' : '?'}timestamps=true&${query}`));
+  const opened = new WebSocket(socketUrl(`${url}${url.includes('?') ? '&' : '?'}${query}&${filters()}`));
   opened.binaryType = 'arraybuffer';
   opened.onmessage = ({ data }) => {
     const matches = new TextDecoder()
@@ -54,17 +66,20 @@ const byTime = (a, b) => Number(a.time > b.time) - Number(a.time < b.time);
  */
 function selection() {
   const [text, stream] = [one('#log-filter').value.toLowerCase(), one('#log-stream').value];
-  return (line) => (!stream || line.stream === stream) && line.text.toLowerCase().includes(text);
+  // A line without an instance is a notice from bramble.
+  return (line) =>
+    line.instance === '-' || ((!stream || line.stream === stream) && line.text.toLowerCase().includes(text));
 }
 
 /** @param {Line} line */
 function rowOf({ instance, name, stream, time, text }) {
   const at = new Date(time);
   const clock = time ? `${at.toTimeString().slice(0, 8)}.${String(at.getMilliseconds()).padStart(3, '0')}` : '';
+  const day = time && at.toDateString() !== new Date().toDateString() ? `${at.toLocaleDateString()} ` : '';
   const colour = one(`#logs option[value="${CSS.escape(instance)}"]`)?.dataset.colour;
   const row = element('li', stream, '');
   row.append(
-    element('time', '', clock),
+    element('time', '', day + clock),
     element('span', colour ? `i${colour}` : 'off', name),
     element('span', 'muted', stream),
     element('span', '', text),
@@ -104,6 +119,11 @@ function download() {
   };
 }
 
+function reconnect() {
+  currentUrl = '';
+  followLogs();
+}
+
 /** Follows the log that the page shows, while the tab is visible. */
 export function followLogs() {
   const url = (!document.hidden && one('#logs')?.dataset.log) || '';
@@ -119,14 +139,15 @@ export function followLogs() {
     lines = [];
     render();
   };
-  socket.onclose = () =>
-    setTimeout(() => {
-      currentUrl = '';
-      followLogs();
-    }, RETRY_MS);
-  ['#log-filter', '#log-stream', '#follow'].forEach((selector) => {
-    one(selector).oninput = render;
-  });
+  // A range that has an end is complete when the server closes the connection.
+  socket.onclose = () => one('#log-until')?.value || setTimeout(reconnect, RETRY_MS);
+  for (const selector of ['#log-stream', '#follow']) one(selector).oninput = render;
+  for (const selector of ['#log-filter', '#log-since', '#log-until'])
+    one(selector).oninput = () => {
+      render();
+      clearTimeout(typingTimer);
+      typingTimer = window.setTimeout(reconnect, TYPING_MS);
+    };
   one('#log-download').onclick = download;
   // Scrolling up stops following, and scrolling to the end resumes it.
   const list = one('#logs ol');

@@ -1,4 +1,4 @@
-//! The journal across nodes, power cuts and the loss of the leader.
+//! The journal and logs across nodes, power cuts and the loss of the leader.
 
 use crate::netns::cluster::{Cluster, sleep_app};
 use bramble_tests::e2e;
@@ -34,4 +34,53 @@ fn the_journal_survives_a_power_cut_and_the_loss_of_the_leader() {
     let listed = agent.succeeds(&["events", "gone", "--since", "1h"]);
     let deletion = format!("/gone was deleted by local user ({}).", agent.name);
     assert_eq!(listed.matches(&deletion).count(), 1, "{listed}");
+}
+
+#[e2e(slots = 2)]
+fn logs_span_restarts_updates_and_nodes() {
+    let mut cluster = Cluster::form(1, 1);
+    let deploy = |host: usize, command: &str| {
+        let app = serde_json::json!({"cmd": command, "cpus": 0.1, "mem": 16, "backoffSeconds": 0,
+            "constraints": [["hostname", "IS", cluster.lab.node(host).name]]});
+        cluster.write(&[0], "PUT", "/v2/apps/web?force=true", &app.to_string());
+    };
+    let node = cluster.lab.node(0);
+    let logs =
+        |flags: &[&str]| node.succeeds(&[&["logs", "web", "--no-log-prefix"], flags].concat());
+    deploy(
+        1,
+        "case $MESOS_TASK_ID in *.1) echo Index corrupt;; *.9) echo up; exec sleep 1000;; *) echo stale lock;; esac; exit 1",
+    );
+    cluster.wait_for("the ninth task", || logs(&["--since", "1h"]).find("up\n"));
+    let followed = node.root().join("followed");
+    let mut follower = node
+        .command(&["logs", "web", "-f", "-n", "1", "--since", "1h"])
+        .stdout(std::fs::File::create(&followed).unwrap())
+        .spawn()
+        .unwrap();
+    let has_followed = |text: &str| {
+        cluster.wait_for(text, || (std::fs::read_to_string(&followed).ok()? == text).then_some(()))
+    };
+    has_followed("up\n");
+    deploy(0, "echo moved; exec sleep 1000");
+    has_followed("up\nmoved\n");
+    node.running("web", 1);
+    assert_eq!(
+        logs(&["--since", "1h"]),
+        format!("Index corrupt\n{}up\nmoved\n", "stale lock\n".repeat(7))
+    );
+    assert_eq!(logs(&["--since", "1h", "-n", "2"]), "up\nmoved\n");
+    assert_eq!(logs(&["--grep", "INDEX"]), "Index corrupt\n");
+    assert_eq!(logs(&["--until", "1h"]), "");
+    assert_eq!(logs(&[]), "moved\n");
+    node.succeeds(&["stop", "web"]);
+    assert!(follower.wait().unwrap().success());
+
+    cluster.lab.power_off(1);
+    let output = cluster.lab.node(0).bramble(&["logs", "web", "--since", "1h"]);
+    let notice = format!("{} cannot be reached", cluster.lab.node(1).name);
+    assert!(
+        output.stdout == b"moved\n" && String::from_utf8_lossy(&output.stderr).contains(&notice),
+        "{output:?}"
+    );
 }

@@ -2,12 +2,14 @@
 
 use super::{LogReader, StreamError};
 use crate::reconciler::TaskStates;
-use crate::sandboxes::Sandboxes;
+use crate::sandboxes::{MergedLog, Sandboxes};
 use bramble_core::converge::ObservedState;
 use bramble_core::model::{TaskId, Time};
 use bramble_net::write_frame;
+use bramble_protocol::logs::{LogFrame, LogQuery};
 use bramble_protocol::message::StreamReply;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
@@ -53,6 +55,33 @@ pub(super) async fn serve(
             return Ok(());
         }
         tokio::time::sleep(FOLLOW_POLL_INTERVAL).await;
+    }
+}
+
+pub(super) async fn serve_query(
+    sandboxes: Sandboxes,
+    task_states: Arc<TaskStates>,
+    query: LogQuery,
+    send: &mut (impl AsyncWrite + Unpin),
+) -> Result<(), StreamError> {
+    // A search may take longer than the master waits for the reply.
+    write_frame(send, &StreamReply::Ready).await?;
+    let follows = query.follow;
+    let is_active = Box::new(move |id: &TaskId| is_active(&task_states, id));
+    let mut log = blocking(move || MergedLog::open(&sandboxes, query, is_active)).await??;
+    let mut covered = Some(if follows { std::mem::take(&mut log.tasks) } else { Vec::new() });
+    loop {
+        let lines;
+        (lines, log) = blocking(move || (log.read(), log)).await?;
+        if !lines.is_empty() {
+            write_frame(send, &LogFrame::Lines(lines)).await?;
+        } else if let Some(tasks) = covered.take() {
+            write_frame(send, &LogFrame::CaughtUp(tasks)).await?;
+        } else if log.is_finished() {
+            return Ok(());
+        } else {
+            tokio::time::sleep(FOLLOW_POLL_INTERVAL).await;
+        }
     }
 }
 
@@ -105,7 +134,6 @@ fn is_active(task_states: &TaskStates, id: &TaskId) -> bool {
 mod tests {
     use super::*;
     use bramble_net::read_frame;
-    use std::sync::Arc;
     use tokio::io::AsyncReadExt;
 
     struct Fixture {

@@ -87,7 +87,7 @@ pub async fn run(
         ComposeCommand::Logs { options, services, .. } => {
             let apps = deployed(client, &source, &services.services).await?.apps;
             let ids: Vec<String> = apps.into_iter().map(|app| app.id).collect();
-            return logs::print_all(client, &ids, options).await;
+            return logs::print_history(client, &ids, options).await;
         }
         ComposeCommand::Exec(args) => {
             let task = task_of(client, &source, &args.service, args.index).await?;
@@ -177,7 +177,7 @@ async fn up(client: &Client, global: &GlobalArgs, source: SourceArgs, args: UpAr
     let mut options = LogOptions::default();
     options.follow = true;
     tokio::select! {
-        code = logs::print_all(client, &ids, options) => return code,
+        code = logs::print_current(client, &ids, options) => return code,
         () = signals.received() => note!("stopping"),
     }
     let mut apps = client.apps().await?.parse()?.apps;

@@ -1,5 +1,7 @@
 //! `logs`: prints the output of tasks. With several tasks, each line is prefixed with its task.
 
+mod merged;
+
 use crate::api::{Client, with_retries};
 use crate::output::{Stream, note, write_to};
 use anyhow::{Context, Result};
@@ -10,6 +12,7 @@ use bramble_protocol::timestamp;
 use clap::Args;
 use http_body_util::BodyExt;
 use std::collections::BTreeSet;
+use std::io::{IsTerminal, stdout};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
@@ -47,7 +50,7 @@ pub struct LogOptions {
     /// Show only standard output
     #[arg(long, conflicts_with = "stderr")]
     stdout: bool,
-    /// Show only the last N lines of each stream, or `all`
+    /// Show only the last N lines of each app, or `all`
     #[arg(short = 'n', long, value_name = "N", value_parser = parse_tail)]
     tail: Option<u32>,
     /// Show only lines since a relative duration (10m, 1h30m), a date (2026-01-02), an RFC 3339
@@ -55,6 +58,12 @@ pub struct LogOptions {
     /// UTC
     #[arg(long, value_name = "TIME", value_parser = crate::commands::time_arg::parse)]
     since: Option<Time>,
+    /// Show only lines up to this time
+    #[arg(long, value_name = "TIME", value_parser = crate::commands::time_arg::parse)]
+    until: Option<Time>,
+    /// Show only lines that contain this text, in any case
+    #[arg(long, value_name = "TEXT")]
+    grep: Option<String>,
     /// Prefix each line with the time at which it was written, in UTC
     ///
     /// Without --follow, the lines of all tasks and streams are sorted by time.
@@ -63,6 +72,12 @@ pub struct LogOptions {
     /// The task has a log, but its node may be reconnecting. Until then, an exited task is unknown.
     #[arg(skip)]
     waits_for_node: bool,
+}
+
+impl LogOptions {
+    fn needs_search(&self) -> bool {
+        self.until.is_some() || self.grep.is_some()
+    }
 }
 
 impl LogsArgs {
@@ -98,13 +113,35 @@ struct Source {
 
 pub async fn run(client: &Client, LogsArgs { task, options }: LogsArgs) -> Result<u8> {
     let apps = super::names::resolve(client, &task).await.unwrap_or_default();
+    // Scripts rely on getting only the current tasks, byte for byte.
+    let includes_history = !apps.is_empty() && (stdout().is_terminal() || options.since.is_some());
     let names =
         if apps.is_empty() { vec![task] } else { apps.into_iter().map(|app| app.id).collect() };
-    print_all(client, &names, options).await
+    if includes_history || options.needs_search() {
+        return print_history(client, &names, options).await;
+    }
+    print_current(client, &names, options).await
 }
 
-/// Prints the logs of tasks, apps or pods.
-pub async fn print_all(client: &Client, names: &[String], args: LogOptions) -> Result<u8> {
+/// Prints the logs of apps across restarts and nodes, if the cluster can provide them.
+pub async fn print_history(client: &Client, names: &[String], args: LogOptions) -> Result<u8> {
+    let request = merged::request(names, &args);
+    match client.download(request.clone()).await {
+        Ok(body) => {
+            let is_prefixed = !args.no_log_prefix
+                && (names.len() > 1 || tasks_of_all(client, names).await.len() > 1);
+            Box::pin(merged::print(client, request, body, (is_prefixed, args.timestamps)))
+                .await
+                .map(|()| 0)
+        }
+        // The node has no master, or one of an earlier version.
+        Err(_) if !args.needs_search() => print_current(client, names, args).await,
+        Err(error) => Err(error).context("cannot search the logs"),
+    }
+}
+
+/// Prints the logs of tasks, or of the current tasks of apps and pods.
+pub async fn print_current(client: &Client, names: &[String], args: LogOptions) -> Result<u8> {
     let mut known: BTreeSet<String> = tasks_of_all(client, names).await.into_iter().collect();
     let multiple_tasks = known.len() > 1 || names.len() > 1;
     let mut reading = JoinSet::new();

@@ -33,3 +33,13 @@ pub struct TranslatedDefinition {
     /// One sentence for each setting that was changed or dropped.
     pub notes: Vec<String>,
 }
+
+/// An element of `GET /v1/bramble/logs`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum LogRecord {
+    /// The text ends with a newline, unless it is the end of a log or a part of a line of more than 16 KiB.
+    Line { time: Option<String>, task: String, node: String, stderr: bool, text: String },
+    /// The name of a node whose lines are missing.
+    Unreachable(String),
+}

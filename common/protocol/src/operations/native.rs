@@ -379,6 +379,13 @@ operations! {
         /// Get the resource usage of nodes and tasks
         GET GetUsage: View => 200 Vec<NodeUsageView>;
     }
+    "/v1/bramble/logs" () Leader {
+        /// Stream the logs of apps in time order, across restarts and nodes. `source` names an app or a task
+        GET QueryLogs: View Stream ?(
+            source: Vec<String>, follow: bool, tail: Option<u32>, since: Option<String>, until: Option<String>,
+            grep: Option<String>, stderr: Option<bool>
+        ) => 200 Lines<LogRecord>;
+    }
     "/v1/bramble/logs/{app+}" (app) Leader {
         /// Stream the logs of all tasks of an app
         GET GetAppLogs: View Stream ?(

@@ -32,7 +32,7 @@ operations! {
     "/ui/logs/{app+}" (app) Leader {
         GET UiLogs: Own Stream ?(
             instance: Option<String>, task: Option<String>, follow: bool, tail: Option<u32>, since: Option<String>,
-            timestamps: bool
+            until: Option<String>, grep: Option<String>
         );
     }
     "/ui/{path*}" (path) Leader { GET UiPage: Own Any; }

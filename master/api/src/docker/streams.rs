@@ -20,7 +20,7 @@ use tokio::time::Instant;
 const STREAMS_MAX: usize = 192;
 /// Each can hold two receive windows of 256 KiB while its reader is stalled.
 const LOG_STREAMS_MAX: usize = 64;
-/// Each takes two of the 64 streams to an agent.
+/// Each takes up to two of the 64 streams to an agent.
 const LOG_STREAMS_PER_NODE_MAX: usize = 20;
 
 pub(crate) struct Streams {

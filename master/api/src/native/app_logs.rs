@@ -1,44 +1,25 @@
-//! Merges the output of all tasks of an app into one stream, prefixing each line with its node and
-//! instance.
+//! The output of all tasks of apps, as one stream.
 
-use super::logs::LogOptions;
-use super::{open, stream_permit};
-use crate::call::{RequestContext, Shared};
+use super::logs::untrusted_text;
+use super::{parse_time, stream_permit, task_lookup};
+use crate::authorization::app_of;
+use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::limits::RELAY_BYTES;
+use crate::log_merge::{FollowEnd, LogItem, LogMerge, prefixed};
 use crate::transport::reply::{self, Reply};
 use axum::body::Body;
-use bramble_core::model::{AgentId, AppId, State, TaskId};
-use bramble_protocol::lines::LinePrefixer;
-use bramble_protocol::message::StreamRequest;
+use bramble_core::model::{AppId, State, TaskId, role_at};
+use bramble_protocol::logs::{LogLine, LogQuery, TaskSelector};
+use bramble_protocol::native::LogRecord;
 use bramble_protocol::operations as op;
-use bytes::Bytes;
-use http::{HeaderValue, StatusCode, header};
-use std::collections::BTreeSet;
-use std::convert::Infallible;
-use std::sync::Arc;
-use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use futures_util::{Stream, StreamExt};
+use http::StatusCode;
+use std::io;
 
-/// Maximum number of tasks whose output is read concurrently.
-const TASKS_MAX: usize = 20;
-/// Chunks buffered for a slow reader.
-const CHUNKS_MAX: usize = 16;
 /// Number of instance id characters in a line prefix.
 const INSTANCE_CHARS: usize = 6;
 
-/// A task whose output is read.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Source {
-    pub task_id: TaskId,
-    pub agent_id: AgentId,
-    pub host: String,
-}
-
-/// Returns the prefix of the lines of a task's standard output, or of its standard error.
-pub(crate) type Prefix = fn(&Source, bool) -> String;
-
-/// `GET logs/{app}?follow=&tail=&since=&timestamps=`: standard output and standard error.
+/// The current tasks as text, with each line prefixed by its node and instance.
 pub(crate) fn logs_of_app(
     call: &RequestContext,
     id: &AppId,
@@ -47,129 +28,92 @@ pub(crate) fn logs_of_app(
     if !call.api().store.read(|state| state.apps.contains_key(id)) {
         return Err(ApiError::AppUnknown(id.clone()));
     }
-    let id = id.clone();
-    let prefix: Prefix = |source, _| {
-        let instance = source.task_id.as_str().split_once(".instance-").map_or("", |(_, id)| id);
-        format!("{} {} | ", source.host, instance.chars().take(INSTANCE_CHARS).collect::<String>())
-    };
-    let output = merge(call, op, move |state| sources(state, &id), prefix)?;
-    let next = |mut output: mpsc::Receiver<Vec<u8>>| async move {
-        let chunk = output.recv().await?;
-        Some((Ok::<_, Infallible>(Bytes::from(chunk)), output))
-    };
-    let body = Body::from_stream(futures_util::stream::unfold(output, next));
-    let mut response = reply::typed(StatusCode::OK, "text/plain; charset=utf-8", body);
-    // A task's output is untrusted text: a browser must not display it as a web page.
-    response
-        .headers_mut()
-        .insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    Ok(response)
-}
-
-/// Starts reading the tasks that `select` returns, and returns chunks of complete lines.
-///
-/// # Errors
-/// The request's options are invalid, or too many streams are open.
-pub(crate) fn merge(
-    call: &RequestContext,
-    op: op::GetAppLogs,
-    select: impl Fn(&State) -> Vec<Source> + Send + Sync + 'static,
-    prefix: Prefix,
-) -> Result<mpsc::Receiver<Vec<u8>>, ApiError> {
-    let permit = stream_permit(&call.shared)?;
     let op::GetAppLogs { follow, tail, since, timestamps, .. } = op;
-    let options =
-        LogOptions::of(&op::GetTaskLogs { follow, tail, since, timestamps, ..<_>::default() })?;
-    let (chunks, output) = mpsc::channel(CHUNKS_MAX);
-    let shared = call.shared.clone();
-    tokio::spawn(async move {
-        let _permit = permit;
-        tokio::select! {
-            () = shared.shutdown.cancelled() => {}
-            // The client has disconnected.
-            () = chunks.closed() => {}
-            () = gather(&shared, &select, prefix, options, &chunks) => {}
-        }
-    });
-    Ok(output)
+    let query = parse_query(
+        vec![TaskSelector::of_app(id)],
+        op::QueryLogs { follow, tail, since, ..<_>::default() },
+    )?;
+    let merge =
+        LogMerge { apps: vec![id.clone()], query, includes_exited: false, end: FollowEnd::Never };
+    Ok(untrusted_text(body(merge.start(call, stream_permit(&call.shared)?), move |item| {
+        let LogItem::Line(node, line) = item else { return Vec::new() };
+        let instance = TaskSelector::of_id(line.task.as_str()).instance.unwrap_or_default();
+        prefixed(format!("{node} {instance:.INSTANCE_CHARS$} | "), &line, timestamps)
+    })))
 }
 
-/// Reads the output of each task. With `follow`, also picks up tasks that start later.
-async fn gather(
-    shared: &Arc<Shared>,
-    select: &(dyn Fn(&State) -> Vec<Source> + Sync),
-    prefix: Prefix,
-    options: LogOptions,
-    chunks: &mpsc::Sender<Vec<u8>>,
-) {
-    let follow = options.follow;
-    let (mut reading, mut tracked) = (JoinSet::new(), BTreeSet::new());
-    let mut changes = shared.api.store.watch();
-    loop {
-        changes.mark_unchanged();
-        let current = shared.api.store.read(select);
-        for source in current {
-            if reading.len() >= TASKS_MAX * 2 || !tracked.insert(source.clone()) {
-                continue;
-            }
-            for stderr in [false, true] {
-                let request = options.request(source.task_id.clone(), stderr);
-                reading.spawn(copy(
-                    shared.clone(),
-                    source.agent_id.clone(),
-                    prefix(&source, stderr),
-                    request,
-                    chunks.clone(),
-                ));
-            }
-        }
-        tokio::select! {
-            finished = reading.join_next() => {
-                let should_wait = finished.is_none() && follow;
-                if finished.is_none() && (!should_wait || changes.changed().await.is_err()) {
-                    return;
-                }
-            }
-            changed = changes.changed(), if follow => if changed.is_err() { return },
-        }
+pub(crate) fn query(call: &RequestContext, op: op::QueryLogs) -> Result<Reply, ApiError> {
+    if op.source.is_empty() {
+        return Err(ApiError::Argument("source must name an app or a task".into()));
     }
-}
-
-/// Returns the started tasks of an app or a job, or their containers for a pod.
-pub(crate) fn sources(state: &State, id: &AppId) -> Vec<Source> {
-    let tasks = state.instances_of(id).filter_map(|instance| instance.task.as_ref());
-    let started = tasks.filter(|task| task.started_at.is_some());
-    let all = started.flat_map(|task| {
-        let source =
-            |task_id| Source { task_id, agent_id: task.agent_id.clone(), host: task.host.clone() };
-        let container_source = |container: &bramble_core::model::TaskContainer| {
-            task.id.of_container(&container.status.name).map(source)
+    let sources = op.source.iter().map(|name| call.api().store.read(|state| resolve(state, name)));
+    let (apps, tasks): (Vec<_>, Vec<_>) = sources.collect::<Result<_, _>>()?;
+    apps.iter().try_for_each(|id| permit(call, id))?;
+    let end = if tasks.iter().all(|selector| selector.instance.is_some()) {
+        FollowEnd::Exit
+    } else {
+        FollowEnd::Stop
+    };
+    let merge = LogMerge { apps, query: parse_query(tasks, op)?, includes_exited: true, end };
+    let lines = body(merge.start(call, stream_permit(&call.shared)?), |item| {
+        let record = match item {
+            LogItem::Unreachable(node) => LogRecord::Unreachable(node.to_string()),
+            LogItem::Line(node, LogLine { task, is_stderr, at, text }) => LogRecord::Line {
+                time: (!at.is_zero()).then(|| at.to_timestamp()),
+                task: task.to_string(),
+                node: node.to_string(),
+                stderr: is_stderr,
+                text: String::from_utf8_lossy(&text).into(),
+            },
         };
-        if task.containers.is_empty() {
-            vec![source(task.id.clone())]
-        } else {
-            task.containers.iter().filter_map(container_source).collect()
-        }
+        (serde_json::to_string(&record).unwrap_or_default() + "\n").into()
     });
-    all.collect()
+    Ok(reply::typed(StatusCode::OK, "application/x-ndjson", lines))
 }
 
-async fn copy(
-    shared: Arc<Shared>,
-    agent_id: AgentId,
-    prefix: String,
-    request: StreamRequest,
-    chunks: mpsc::Sender<Vec<u8>>,
-) {
-    // A task without output has no log yet.
-    let Ok(mut stream) = open(&shared.api, &agent_id, request).await else { return };
-    let mut lines = LinePrefixer::new(prefix);
-    while let Ok(Some(chunk)) = stream.receive.read_chunk(RELAY_BYTES, true).await {
-        let complete_lines = lines.push(&chunk.bytes);
-        if !complete_lines.is_empty() && chunks.send(complete_lines).await.is_err() {
-            return;
-        }
+/// Agents do not know the user, so this is the only check for exited tasks.
+pub(crate) fn permit(call: &RequestContext, id: &AppId) -> Result<(), ApiError> {
+    let is_visible = call
+        .principal
+        .user()
+        .is_none_or(|login| role_at(&login.permissions, id.as_str()).is_some());
+    if is_visible { Ok(()) } else { Err(ApiError::AppUnknown(id.clone())) }
+}
+
+pub(crate) fn parse_query(
+    tasks: Vec<TaskSelector>,
+    op: op::QueryLogs,
+) -> Result<LogQuery, ApiError> {
+    Ok(LogQuery {
+        tasks,
+        is_stderr: op.stderr,
+        follow: op.follow,
+        tail: op.tail,
+        since: parse_time("since", op.since.as_deref())?,
+        until: parse_time("until", op.until.as_deref())?,
+        text: op.grep.map(|text| text.to_lowercase()),
+    })
+}
+
+fn resolve(state: &State, name: &str) -> Result<(AppId, TaskSelector), ApiError> {
+    let id = AppId::new(format!("/{}", name.trim_matches('/')));
+    if state.apps.contains_key(&id) {
+        return Ok((id.clone(), TaskSelector::of_app(&id)));
     }
-    // A send error means that the client has disconnected.
-    let _ = chunks.send(lines.flush()).await;
+    let task = match TaskSelector::of_id(name).incarnation {
+        Some(_) => TaskId::new(name),
+        None => task_lookup::find(state, name)?.task_id,
+    };
+    Ok((AppId::new(app_of(task.as_str())), TaskSelector::of_id(task.as_str())))
+}
+
+fn body(
+    batches: impl Stream<Item = io::Result<Vec<LogItem>>> + Send + 'static,
+    render: impl Fn(LogItem) -> Vec<u8> + Send + 'static,
+) -> Body {
+    Body::from_stream(
+        batches.map(move |batch| {
+            io::Result::Ok(Vec::from_iter(batch?.into_iter().map(&render)).concat())
+        }),
+    )
 }

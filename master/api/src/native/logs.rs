@@ -34,25 +34,28 @@ pub(crate) async fn logs(call: &RequestContext, op: &op::GetTaskLogs) -> Result<
     let body = Body::from_stream(output.inspect(move |_| {
         let _held = &permit;
     }));
+    Ok(untrusted_text(body))
+}
+
+pub(super) fn untrusted_text(body: Body) -> Reply {
     let mut response = reply::typed(StatusCode::OK, "text/plain; charset=utf-8", body);
     // A task's output is untrusted text: a browser must not display it as a web page.
     response
         .headers_mut()
         .insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    Ok(response)
+    response
 }
 
-/// The query parameters that both log endpoints accept.
 #[derive(Clone, Copy)]
-pub(super) struct LogOptions {
-    pub follow: bool,
+struct LogOptions {
+    follow: bool,
     tail_lines: Option<u32>,
     since: Option<Time>,
     timestamps: bool,
 }
 
 impl LogOptions {
-    pub(super) fn of(op: &op::GetTaskLogs) -> Result<Self, ApiError> {
+    fn of(op: &op::GetTaskLogs) -> Result<Self, ApiError> {
         Ok(Self {
             follow: op.follow,
             tail_lines: op.tail,
@@ -61,7 +64,7 @@ impl LogOptions {
         })
     }
 
-    pub(super) fn request(self, task_id: TaskId, stderr: bool) -> StreamRequest {
+    fn request(self, task_id: TaskId, stderr: bool) -> StreamRequest {
         let Self { follow, tail_lines, since, timestamps } = self;
         StreamRequest::Logs { task_id, stderr, follow, tail_lines, since, timestamps }
     }

@@ -209,6 +209,7 @@ async fn handle_stream(
         | StreamRequest::FetchImage { .. }
         | StreamRequest::RestorePath { .. }
         | StreamRequest::LendScratch
+        | StreamRequest::QueryLogs(_)
         | StreamRequest::PullImage { .. }
         | StreamRequest::SaveImage { .. }
         | StreamRequest::HostDirectory { .. }

@@ -42,6 +42,8 @@ pub fn log_viewer(
                 select #log-stream aria-label=(t.stream()) {
                     option value="" { (t.all_streams()) } option { "stdout" } option { "stderr" }
                 }
+                label.check { (t.logs_since()) input #log-since type="datetime-local"; }
+                label.check { (t.logs_until()) input #log-until type="datetime-local"; }
                 button #log-download .button type="button" { (icon("download")) (t.download()) }
             }
             ol.log tabindex="0" aria-label=(t.log_lines()) data-empty=(t.no_output()) data-keep {}

@@ -38,6 +38,8 @@ texts! {
     event_unhealthy(node): "failed its health check on {node}.", "{node}에서 헬스 체크에 실패했습니다.", "在 {node} 上未通过健康检查。", "が {node} でヘルスチェックに失敗しました。";
     events_hint: "Changes, failures, alerts and logins, newest first", "변경, 실패, 경고, 로그인(최신순)", "变更、故障、告警和登录，最新的在前", "変更、障害、アラート、ログイン (新しい順)";
     local_user: "local user", "로컬 사용자", "本地用户", "ローカルユーザー";
+    logs_since: "From", "시작", "从", "開始";
+    logs_until: "To", "끝", "到", "終了";
     no_events: "No events yet", "아직 이벤트가 없습니다", "还没有事件", "イベントはまだありません";
     search_events: "App, job or node", "앱, 작업 또는 노드", "应用、作业或节点", "アプリ、ジョブ、ノード";
     severity: "Severity", "심각도", "级别", "重大度";

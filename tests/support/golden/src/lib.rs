@@ -149,6 +149,7 @@ mod tests {
         to_agent: message::ToAgent,
         stream_request: message::StreamRequest,
         stream_reply: message::StreamReply,
+        log_frame: bramble_protocol::logs::LogFrame,
         os_reply: message::OsReply,
         exec_input: message::ExecInput,
         exec_output: message::ExecOutput,

@@ -1,0 +1,279 @@
+//! Reads the logs of many tasks in time order. Only logs that overlap in time are open at once.
+
+use super::{LogReader, SandboxError, Sandboxes};
+use bramble_core::model::{TaskId, Time};
+use bramble_protocol::logs::{LineSplitter, LogLine, LogQuery};
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
+use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
+
+/// A batch ends at this many bytes of text, or lines.
+const BATCH_BYTES: usize = 32 * 1024;
+const BATCH_LINES: usize = 256;
+/// A longer tail applies to each log on its own.
+const MERGED_TAIL_MAX: u32 = 100_000;
+/// How far a file's modification time may be behind the time of its last line, in milliseconds.
+const MTIME_SLACK_MS: u64 = 1000;
+/// The search for a match ends after this many bytes of one log, which a task can make a sparse file of terabytes.
+const SCAN_BYTES_MAX: usize = 256 << 20;
+
+/// The selected part of one stream of a task.
+#[derive(Clone)]
+struct Selection {
+    task: TaskId,
+    sandbox: PathBuf,
+    is_stderr: bool,
+    tail: Option<u32>,
+    /// The number of matching lines to omit.
+    skip: usize,
+}
+
+struct Cursor {
+    selection: Selection,
+    /// `None` at the end. A log that its task has made unreadable ends early.
+    reader: Option<LogReader>,
+    splitter: LineSplitter,
+    lines: VecDeque<LogLine>,
+    scanned_bytes: usize,
+}
+
+impl Cursor {
+    fn open(selection: Selection, query: &LogQuery) -> Self {
+        let name = if selection.is_stderr { "stderr" } else { "stdout" };
+        let reader =
+            LogReader::open(&selection.sandbox, name, selection.tail).and_then(|mut reader| {
+                reader.enable_timestamps();
+                query.since.map_or(Ok(()), |time| reader.skip_before(time)).map(|()| reader)
+            });
+        let splitter = LineSplitter::new(selection.task.clone(), selection.is_stderr);
+        Self { selection, reader: reader.ok(), splitter, lines: VecDeque::new(), scanned_bytes: 0 }
+    }
+
+    /// Reads until there is a line. Unless the log `may_grow`, its current end is final.
+    fn fill(&mut self, query: &LogQuery, may_grow: bool) {
+        while let Some(reader) = self.reader.as_mut().filter(|_| self.lines.is_empty()) {
+            let bytes = reader.read().unwrap_or_default();
+            self.scanned_bytes += bytes.len();
+            if bytes.is_empty() && may_grow {
+                self.scanned_bytes = 0;
+                return;
+            }
+            let mut lines = self.splitter.push(&bytes);
+            if bytes.is_empty() || self.scanned_bytes > SCAN_BYTES_MAX {
+                lines.extend(self.splitter.flush());
+                self.reader = None;
+            }
+            lines.retain(|line| query.admits(line));
+            let skipped = self.selection.skip.min(lines.len());
+            self.selection.skip -= skipped;
+            self.lines.extend(lines.drain(skipped..));
+        }
+    }
+
+    fn existing_lines(mut self, query: &LogQuery) -> impl Iterator<Item = LogLine> {
+        std::iter::from_fn(move || {
+            self.fill(query, false);
+            self.lines.pop_front()
+        })
+    }
+}
+
+/// All methods block.
+pub struct MergedLog {
+    query: LogQuery,
+    is_active: Box<dyn Fn(&TaskId) -> bool + Send>,
+    /// All selected tasks, whether or not they have lines.
+    pub tasks: Vec<TaskId>,
+    /// The logs that are not open yet with the time of their first line, latest first.
+    waiting: Vec<(Time, Selection)>,
+    open: Vec<Cursor>,
+}
+
+impl MergedLog {
+    /// # Errors
+    /// The sandboxes cannot be listed.
+    pub fn open(
+        sandboxes: &Sandboxes,
+        query: LogQuery,
+        is_active: Box<dyn Fn(&TaskId) -> bool + Send>,
+    ) -> Result<Self, SandboxError> {
+        let selectors = query.tasks.clone();
+        let mut log =
+            Self { query, is_active, tasks: Vec::new(), waiting: Vec::new(), open: Vec::new() };
+        let mut all = sandboxes.list()?;
+        for selector in selectors {
+            let tasks = Vec::from_iter(all.extract_if(.., |task| selector.matches(task)));
+            for selection in log.select(sandboxes, &tasks) {
+                let cursor = Cursor::open(selection.clone(), &log.query);
+                if (log.is_active)(&selection.task) {
+                    log.open.push(cursor);
+                } else if let Some(first) = cursor.existing_lines(&log.query).next() {
+                    log.waiting.push((first.at, selection));
+                }
+            }
+            log.tasks.extend(tasks);
+        }
+        log.waiting.sort_by_key(|(time, selection)| Reverse((*time, selection.is_stderr)));
+        Ok(log)
+    }
+
+    /// Divides the tail among the logs of these tasks. It does not open the logs that ended before it begins.
+    fn select(&self, sandboxes: &Sandboxes, tasks: &[TaskId]) -> Vec<Selection> {
+        let query = &self.query;
+        let is_filtered = query.until.is_some() || query.text.is_some();
+        let total =
+            query.tail.filter(|total| *total <= MERGED_TAIL_MAX).map(|total| total as usize);
+        let ended_by = |task| {
+            let changed = sandboxes.changed_at(task).duration_since(UNIX_EPOCH).unwrap_or_default();
+            if (self.is_active)(task) {
+                Time(u64::MAX)
+            } else {
+                Time(changed.as_millis() as u64).plus_ms(MTIME_SLACK_MS)
+            }
+        };
+        let mut tasks = Vec::from_iter(tasks.iter().map(|task| (ended_by(task), task)));
+        tasks.sort_by_key(|(end, _)| Reverse(*end));
+        let mut selections = Vec::new();
+        // The time of each line in the tail, and the index of its selection.
+        let mut last = BinaryHeap::<Reverse<(Time, usize)>>::new();
+        for (end, task) in tasks {
+            let tail_start = last.peek().map_or(Time(u64::MAX), |Reverse((time, _))| *time);
+            if Some(end) < query.since || (Some(last.len()) == total && end < tail_start) {
+                break;
+            }
+            for is_stderr in query.streams() {
+                let (sandbox, tail) =
+                    (sandboxes.sandboxes.join(task.as_str()), query.tail.filter(|_| !is_filtered));
+                let mut selection =
+                    Selection { task: task.clone(), sandbox, is_stderr, tail, skip: 0 };
+                if let Some(total) = total {
+                    let mut starts_line = true;
+                    for line in Cursor::open(selection.clone(), query).existing_lines(query) {
+                        if std::mem::replace(&mut starts_line, line.text.ends_with(b"\n"))
+                            || is_filtered
+                        {
+                            last.push(Reverse((line.at, selections.len())));
+                            selection.skip += usize::from(is_filtered);
+                        }
+                        if last.len() > total {
+                            last.pop();
+                        }
+                    }
+                    selection.tail = tail.and(Some(0));
+                }
+                selections.push(selection);
+            }
+        }
+        for Reverse((_, index)) in last {
+            match &mut selections[index] {
+                Selection { tail: Some(tail), .. } => *tail += 1,
+                Selection { skip, .. } => *skip -= 1,
+            }
+        }
+        selections
+    }
+
+    /// Returns the next lines, or none if there are no more at the moment.
+    pub fn read(&mut self) -> Vec<LogLine> {
+        let Self { query, is_active, waiting, open, .. } = self;
+        // The task's state is checked before the read, so that the read includes the last lines of an exited task.
+        let fill = |cursor: &mut Cursor| {
+            if cursor.lines.is_empty() {
+                cursor.fill(query, query.follow && is_active(&cursor.selection.task))
+            }
+        };
+        open.iter_mut().for_each(fill);
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while bytes < BATCH_BYTES && batch.len() < BATCH_LINES {
+            open.retain(|cursor| cursor.reader.is_some() || !cursor.lines.is_empty());
+            let next = open
+                .iter()
+                .enumerate()
+                .filter_map(|(index, cursor)| Some((cursor.lines.front()?.at, index)))
+                .min();
+            if let Some((_, selection)) =
+                waiting.pop_if(|(first, _)| next.is_none_or(|(time, _)| *first <= time))
+            {
+                let mut cursor = Cursor::open(selection, query);
+                fill(&mut cursor);
+                open.push(cursor);
+                continue;
+            }
+            let Some(cursor) = next.map(|(_, index)| &mut open[index]) else { break };
+            batch.extend(cursor.lines.pop_front().inspect(|line| bytes += line.text.len()));
+            cursor.scanned_bytes = 0;
+            fill(cursor);
+        }
+        batch
+    }
+
+    pub fn is_finished(&self) -> bool {
+        self.open.is_empty() && self.waiting.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log_index::{IndexWriter, file_name};
+    use bramble_core::model::AppId;
+    use bramble_protocol::logs::TaskSelector;
+    use std::fs::File;
+    use std::io::Write;
+    use std::os::unix::fs::MetadataExt;
+
+    fn write(sandboxes: &Sandboxes, task: &str, name: &str, time: u64, text: &str) {
+        let (sandbox, _) = sandboxes.create(&TaskId::new(task)).unwrap();
+        let open = |name: &str| {
+            File::options().read(true).append(true).create(true).open(sandbox.join(name)).unwrap()
+        };
+        let before = open(name).metadata().unwrap();
+        IndexWriter::new(open(&file_name(name)), before.ino(), before.len())
+            .record(before.len(), Time(time));
+        open(name).write_all(text.as_bytes()).unwrap();
+    }
+
+    fn text(log: &mut MergedLog) -> String {
+        String::from_utf8(log.read().into_iter().flat_map(|line| line.text).collect()).unwrap()
+    }
+
+    #[test]
+    fn tasks_are_merged_filtered_cut_and_followed() {
+        let data = tempfile::tempdir().unwrap();
+        let sandboxes = Sandboxes::open(data.path(), data.path()).unwrap();
+        let [first, second, running] =
+            ["web.instance-a._app.1", "web.instance-a._app.2", "web.instance-b._app.1"];
+        write(&sandboxes, first, "stdout", 1, "a\n");
+        write(&sandboxes, running, "stdout", 2, "bX\n");
+        write(&sandboxes, first, "stderr", 3, "cx\n");
+        write(&sandboxes, "web2.instance-c._app.1", "stdout", 4, "other\n");
+        write(&sandboxes, second, "stdout", 5, "d\n");
+        write(&sandboxes, running, "stdout", 6, "e");
+        let all = || LogQuery {
+            tasks: vec![TaskSelector::of_app(&AppId::new("/web"))],
+            ..<_>::default()
+        };
+        let open = |query| {
+            MergedLog::open(&sandboxes, query, Box::new(move |task| task.as_str() == running))
+                .unwrap()
+        };
+        for (query, expected) in [
+            (all(), "a\nbX\ncx\nd\ne"),
+            (LogQuery { tail: Some(3), ..all() }, "cx\nd\ne"),
+            (LogQuery { tail: Some(0), ..all() }, ""),
+            (LogQuery { is_stderr: Some(true), ..all() }, "cx\n"),
+            (LogQuery { text: Some("x".into()), ..all() }, "bX\ncx\n"),
+            (LogQuery { since: Some(Time(3)), until: Some(Time(5)), ..all() }, "cx\nd\n"),
+            (LogQuery { tail: Some(2), until: Some(Time(3)), ..all() }, "bX\ncx\n"),
+        ] {
+            let mut log = open(query.clone());
+            assert_eq!((text(&mut log).as_str(), log.is_finished()), (expected, true), "{query:?}");
+        }
+        let mut log = open(LogQuery { follow: true, tail: Some(2), ..all() });
+        assert_eq!(text(&mut log), "d\n");
+        write(&sandboxes, running, "stdout", 6, "nd\n");
+        write(&sandboxes, running, "stderr", 7, "f\n");
+        assert_eq!((text(&mut log).as_str(), log.is_finished()), ("end\nf\n", false));
+    }
+}
