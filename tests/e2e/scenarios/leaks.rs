@@ -4,6 +4,9 @@ use crate::scenarios::volumes::{create, sh};
 use bramble_tests::{Node, e2e, eventually, succeed};
 use nix::sys::signal::Signal;
 use serde_json::json;
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
 
 #[e2e]
 fn commands_and_health_checks_leave_no_files_in_the_run_directory() {
@@ -49,4 +52,37 @@ fn logins_return_the_memory_of_their_password_checks() {
     }
     let after = anonymous_kib();
     assert!(after < before + GROWTH_KIB_MAX, "from {before} to {after} KiB");
+}
+
+#[e2e(slots = 2)]
+fn an_abandoned_exec_leaves_no_process_and_cp_has_no_extra_capability() {
+    let node = Node::start();
+    create(&node, &json!({"id": "a", "cmd": "exec sleep 1000", "mem": 256}));
+    node.running("a", 1);
+    let own = node.leftovers().processes;
+    let open = |query: &str| {
+        let mut socket = UnixStream::connect(node.run_dir().join("bramble.sock")).unwrap();
+        let headers = "Host: a\r\nConnection: upgrade\r\nUpgrade: bramble-exec/1\r\n\r\n";
+        write!(socket, "POST /v1/bramble/tasks/a/exec?{query} HTTP/1.1\r\n{headers}").unwrap();
+        let mut status = [0; 12];
+        socket.read_exact(&mut status).unwrap();
+        assert_eq!(&status, b"HTTP/1.1 101");
+        socket
+    };
+    for delay_ms in 0..60 {
+        let _closed = open("arg=cat");
+        // The delay varies the step of the start at which the client disconnects.
+        std::thread::sleep(Duration::from_millis(delay_ms));
+    }
+    eventually("only the task's own processes", || {
+        (node.leftovers().processes == own).then_some(())
+    });
+
+    let _copying = open("builtin=unpack&path=/tmp");
+    eventually("a helper without capabilities beyond its bounding set", || {
+        let helper = node.leftovers().processes.into_iter().find(|pid| !own.contains(pid))?;
+        let status = std::fs::read_to_string(format!("/proc/{helper}/status")).ok()?;
+        let field = |name| status.lines().find_map(|line| line.strip_prefix(name));
+        (field("Seccomp:")?.trim() == "2" && field("CapPrm:") == field("CapBnd:")).then_some(())
+    });
 }

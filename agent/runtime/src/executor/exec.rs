@@ -75,7 +75,11 @@ fn join(task: &ExecutorSpec, exec: &ExecSpec, exec_dir: &Path) -> Result<Pid, Ex
         .retain(|(name, _)| !exec.options.env.iter().any(|entry| variable_name(entry) == name));
     let filter = read_filter(task.seccomp_bpf.as_deref())?;
     let mut builder = ContainerBuilder::new(CONTAINER_ID.to_string(), SyscallType::default())
-        .with_executor(Workload::new(filter, secret_env).with_builtin(exec.options.builtin.clone()))
+        .with_executor(
+            Workload::new(filter, secret_env)
+                .with_builtin(exec.options.builtin.clone())
+                .bound_to_this_process(),
+        )
         .with_root_path(own_state_root(exec_dir, task_dir)?)
         .map_err(|e| ExecutorError::Exec(Box::new(e)))?;
     if exec.tty {

@@ -66,7 +66,9 @@ pub fn create(spec: &ExecutorSpec, secrets: ExecutorSecrets) -> Result<Created, 
 pub fn exec(task: &ExecutorSpec, exec: &ExecSpec, exec_dir: &Path) -> Result<i32, ExecutorError> {
     if let Some(builtin) = &exec.options.builtin {
         std::env::set_current_dir(&task.sandbox).map_err(ExecutorError::Plain)?;
-        Workload::new(Vec::new(), Vec::new()).run_builtin(builtin).map_err(ExecutorError::Plain)?;
+        Workload::new(Vec::new(), Vec::new())
+            .run_builtin(builtin, None)
+            .map_err(ExecutorError::Plain)?;
         return Ok(0);
     }
     if exec.options.user.is_some() {

@@ -6,14 +6,19 @@ use super::reaper;
 use bramble_io::copy;
 use bramble_protocol::message::Builtin;
 use bramble_protocol::secret::Secret;
+use libcontainer::capabilities::drop_privileges;
 use libcontainer::oci_spec::runtime::Spec;
+use libcontainer::syscall::syscall::SyscallType;
 use libcontainer::workload::default::DefaultExecutor;
 use libcontainer::workload::{
     Executor, ExecutorError, ExecutorSetEnvsError, ExecutorValidationError,
 };
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
+use rustix::process::{PidfdFlags, getpid, pidfd_open};
 use std::collections::HashMap;
 use std::ffi::CString;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -39,15 +44,28 @@ pub struct Workload {
     init: bool,
     /// Runs instead of the command.
     builtin: Option<Builtin>,
+    /// A pidfd of the process that builds the container.
+    parent: Option<Rc<OwnedFd>>,
 }
 
 impl Workload {
     pub fn new(filter: Vec<u8>, secrets: Vec<(String, Secret)>) -> Self {
-        Self { filter: Rc::new(filter), secrets: Rc::new(secrets), init: false, builtin: None }
+        Self {
+            filter: Rc::new(filter),
+            secrets: Rc::new(secrets),
+            init: false,
+            builtin: None,
+            parent: None,
+        }
     }
 
     pub fn with_builtin(self, builtin: Option<Builtin>) -> Self {
         Self { builtin, ..self }
+    }
+
+    /// Makes the command fail to start if this process is killed before the parent-death signal is set.
+    pub fn bound_to_this_process(self) -> Self {
+        Self { parent: pidfd_open(getpid(), PidfdFlags::empty()).ok().map(Rc::new), ..self }
     }
 
     /// Sets whether the command runs under a PID 1 that reaps orphans and forwards signals.
@@ -59,7 +77,7 @@ impl Workload {
 impl Workload {
     /// Copies files with the container's own view and privileges, so that its symlinks cannot lead to
     /// the host.
-    pub fn run_builtin(&self, builtin: &Builtin) -> std::io::Result<()> {
+    pub fn run_builtin(&self, builtin: &Builtin, spec: Option<&Spec>) -> std::io::Result<()> {
         // Without an execve, the host's descriptors would stay reachable through `/proc/self/fd`.
         // SAFETY: the call takes integers, and this process exits without using a closed descriptor.
         #[allow(unsafe_code)]
@@ -68,6 +86,15 @@ impl Workload {
         }
         if !self.filter.is_empty() {
             install_seccomp_filter(&self.filter)?;
+        }
+        // An execve would drop the capability with which the filter was loaded.
+        if let Some(mut sets) =
+            spec.and_then(|spec| spec.process().as_ref()?.capabilities().clone())
+        {
+            let granted = sets.bounding().clone();
+            sets.set_bounding(None).set_effective(granted.clone()).set_permitted(granted);
+            drop_privileges(&sets, &*SyscallType::default().create_syscall())
+                .map_err(std::io::Error::other)?;
         }
         match builtin {
             Builtin::Pack { path, name } => {
@@ -87,6 +114,12 @@ impl Executor for Workload {
         // capabilities (a later credential change would clear it), and the container is not yet
         // reported as created.
         die_with_parent();
+        if let Some(parent) = &self.parent
+            && poll(&mut [PollFd::new(parent.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO)
+                == Ok(1)
+        {
+            fail(EXIT_CANNOT_RUN);
+        }
         // Reset signals now instead of at execve. A stop in between would mistake the signals that
         // the executor blocks for signals that the command handles.
         reset_signals();
@@ -118,7 +151,8 @@ impl Executor for Workload {
 
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
         if let Some(builtin) = &self.builtin {
-            let result = self.run_builtin(builtin).inspect_err(|error| eprintln!("{error}"));
+            let result =
+                self.run_builtin(builtin, Some(spec)).inspect_err(|error| eprintln!("{error}"));
             fail(result.is_err().into());
         }
         let (args, path) = program(spec).ok_or(ExecutorError::InvalidArg)?;
