@@ -9,6 +9,7 @@ mod frame;
 mod keepalive;
 mod resolver;
 mod seal;
+pub mod support_bundle;
 
 pub use certificates::{AnyCertificate, certificate_pem};
 pub use frame::{

@@ -109,6 +109,8 @@ pub(crate) enum ApiError {
     LeaderLost,
     #[error("Detected forwarding loop.")]
     ForwardingLoop,
+    #[error("failed to create the support bundle: {0}")]
+    SupportBundle(std::io::Error),
     #[error(transparent)]
     Notification(#[from] bramble_master::notifications::NotificationError),
     #[error("Plugin '{0}' does not exist")]
@@ -313,6 +315,7 @@ impl ApiError {
             | E::NotRunning(_)
             | E::Notification(_)
             | E::ImageInUse { .. } => StatusCode::CONFLICT,
+            E::SupportBundle(_) => StatusCode::INTERNAL_SERVER_ERROR,
             E::LeaderLost | E::ForwardingLoop => StatusCode::BAD_GATEWAY,
             E::NotLeader
             | E::NoMaster(_)

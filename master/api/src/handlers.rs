@@ -328,6 +328,8 @@ handlers! {
     UiBackups => |call, _, _| web_ui::backups(call).await,
     UiImages => |call, _, _| web_ui::images(call).await,
     UiVolumes => |call, _, _| web_ui::volumes(call).await,
+    UiCertificates => |call, _, _| web_ui::certificates(call),
+    UiSupportBundle => |call, _, _| web_ui::support_bundle(call).await,
     UiMasters => |call, _, _| web_ui::masters(call),
     UiJoin => |call, _, _| web_ui::join(call),
     UiVendorData => |call, _, _| web_ui::vendor_data(call),

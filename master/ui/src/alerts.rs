@@ -196,6 +196,9 @@ fn of_other(context: &Context<'_>, alert: &Alert) -> Message {
             since = state.unreachable_since.get(id);
             (t.view_node(), links::node_url(id.as_str()))
         }
+        AlertSubject::Cluster if alert.kind != AlertKind::NoQuorum => {
+            (t.settings(), "/ui/settings".into())
+        }
         AlertSubject::Node { .. } | AlertSubject::Cluster => (t.nodes(), "/ui/machines".into()),
         AlertSubject::App(id) => (t.view_app(), links::app_url(id.as_str())),
         AlertSubject::Job(job) => {
@@ -223,6 +226,11 @@ fn of_other(context: &Context<'_>, alert: &Alert) -> Message {
         AlertKind::FrequentElections => (Tone::Warn, t.leader_changes_often().into()),
         AlertKind::VolumeDegraded => (Tone::Warn, t.lacks_copy(name)),
         AlertKind::JobPending => (Tone::Warn, t.is_unschedulable(name)),
+        AlertKind::BackupFailed => (Tone::Bad, t.backup_failed().into()),
+        AlertKind::BackupOverdue => (Tone::Warn, t.backup_overdue().into()),
+        AlertKind::WebhookFailed | AlertKind::HeartbeatFailed => {
+            (Tone::Warn, t.notifications_fail().into())
+        }
         _ => (Tone::Warn, t.needs_attention(name)),
     };
     let what = untranslated(&alert.what);
@@ -237,7 +245,7 @@ fn of_other(context: &Context<'_>, alert: &Alert) -> Message {
         } },
         AlertKind::Undervoltage => html! { (t.undervoltage_remedy()) },
         AlertKind::Throttled => html! { (t.throttled_remedy()) },
-        AlertKind::DiskFull => html! { (t.disk_full_remedy()) },
+        AlertKind::DiskFull => html! { (t.disk_full_remedy()) br; (what) },
         AlertKind::JobPending => html! { (t.no_suitable_node()) },
         AlertKind::FrequentElections => html! { (t.leader_changes_remedy()) br; (what) },
         AlertKind::VolumeDegraded => html! { (t.lacks_copy_detail()) br; (what) },

@@ -1,6 +1,7 @@
 //! HTML fragments whose data comes from agents and masters. The browser script loads them into
 //! pages.
 
+pub use crate::views::certificates::certificates;
 pub use crate::views::node_loss::what_if;
 pub use crate::views::stored_backups::stored_backups;
 pub use crate::views::system::NodeSystem;

@@ -188,11 +188,19 @@ fn commands_show_events_and_resource_usage() {
     assert!(app["cpus"].as_f64().is_some_and(|cpus| cpus > 0.01), "{top}");
 
     let bundle = node.root().join("bundle.tar.gz");
-    succeed(node.command(&["support-bundle", &bundle.display().to_string()]));
-    let mut unpack = Command::new("tar");
-    unpack.arg("-xzOf").arg(&bundle);
-    let content = succeed(unpack);
-    assert!(content.contains("/busy") && !content.contains("hidden-word"), "{content}");
+    let mut browser = node.inside("curl");
+    browser.args(["-sSf", "http://localhost:8080/ui/support-bundle", "-o"]);
+    for mut download in [node.command(&["support-bundle"]), browser] {
+        download.arg(&bundle);
+        succeed(download);
+        let mut unpack = Command::new("tar");
+        unpack.arg("-xzOf").arg(&bundle);
+        let content = succeed(unpack);
+        assert!(
+            content.contains("/busy was deployed") && !content.contains("hidden-word"),
+            "{content}"
+        );
+    }
 }
 
 #[e2e]

@@ -1,46 +1,15 @@
-//! `support-bundle`: collects diagnostics into an archive, with secrets redacted.
+//! `support-bundle`: writes an archive of diagnostics.
 
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::output::print;
 use anyhow::{Context, Result};
+use bramble_io::support_bundle;
 use bramble_protocol::operations as op;
 use clap::Args;
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use http_body_util::BodyExt;
-use serde_json::{Map, Value};
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
-use tar::{Builder, Header};
-
-/// Host diagnostics to collect: file name and command.
-const COMMANDS: [(&str, &[&str]); 6] = [
-    ("machine/kernel.txt", &["uname", "-a"]),
-    ("machine/memory.txt", &["cat", "/proc/meminfo"]),
-    ("machine/mounts.txt", &["cat", "/proc/mounts"]),
-    ("machine/addresses.txt", &["ip", "address"]),
-    ("machine/log.txt", &["journalctl", "--no-pager", "-u", "bramble", "-n", "5000"]),
-    ("machine/image-log.txt", &["tail", "-n", "5000", "/run/log/bramble.log"]),
-];
-/// Keys whose values may contain secrets. Only their length is recorded.
-const REDACTED_KEYS: [&str; 12] = [
-    "env",
-    "environment",
-    "cmd",
-    "args",
-    "argv",
-    "command",
-    "exec",
-    "parameters",
-    "uris",
-    "fetch",
-    "lastWords",
-    "labels",
-];
-/// Maximum number of apps for which `why` is collected.
-const WHY_APPS_MAX: usize = 100;
 
 #[derive(Args, Clone, Debug)]
 pub struct SupportArgs {
@@ -48,170 +17,23 @@ pub struct SupportArgs {
     file: Option<PathBuf>,
 }
 
-/// Returns the API responses to collect, by file name.
-fn api_files() -> [(&'static str, op::Route); 12] {
-    let embed = ["apps.tasks".into(), "apps.lastTaskFailure".into()];
-    [
-        ("status.json", op::GetStatus::new().into()),
-        ("agents.json", op::ListAgents::new().into()),
-        ("masters.json", op::ListMasters::new().into()),
-        ("usage.json", op::GetUsage::new().into()),
-        ("deployments.json", op::ListMarathonDeployments::new().into()),
-        ("apps.json", op::ListApps::new().embed(&embed).into()),
-        ("pods.json", op::ListPods::new().into()),
-        ("queue.json", op::ListQueue::new().into()),
-        ("ended.json", op::ListExitedTasks::new().into()),
-        ("images.json", op::ListImages::new().into()),
-        ("volumes.json", op::ListVolumes::new().into()),
-        ("config.json", op::GetConfig::new().into()),
-    ]
-}
-
 pub async fn run(client: &Client, global: &GlobalArgs, args: SupportArgs) -> Result<u8> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let path = args.file.unwrap_or_else(|| format!("bramble-support-{now}.tar.gz").into());
     // Fail early if the node is unreachable, instead of writing an empty bundle.
     client.call(op::GetLocalNode::new()).await?;
-    let file = std::fs::File::create(&path)
-        .with_context(|| format!("failed to write {}", path.display()))?;
-    let mut archive = Builder::new(GzEncoder::new(file, Compression::default()));
-    let mut add = |name: &str, content: &[u8]| {
-        let mut header = Header::new_gnu();
-        header.set_size(content.len() as u64);
-        header.set_mode(0o644);
-        header.set_mtime(now);
-        archive.append_data(&mut header, format!("bramble-support/{name}"), content)
+    let get = |route| async move {
+        anyhow::Ok(client.download(route).await?.collect().await?.to_bytes().into())
     };
-    let mut apps = Vec::new();
-    for (name, route) in api_files() {
-        let response = match client.get(route).await {
-            Ok(response) => response,
-            // A failed request is useful diagnostic information too.
-            Err(error) => Value::String(format!("{error}")),
-        };
-        if name == "apps.json" {
-            let all = response.get("apps").and_then(Value::as_array).into_iter().flatten();
-            apps = all.filter_map(|app| Some(app.get("id")?.as_str()?.to_string())).collect();
-        }
-        add(name, &serde_json::to_vec_pretty(&without_secrets(response))?)?;
-    }
-    for app in apps.iter().take(WHY_APPS_MAX) {
-        if let Ok(why) = client.call(op::ExplainApp::new(app)).await {
-            let name = format!("why/{}.json", app.trim_matches('/').replace('/', "_"));
-            add(&name, &serde_json::to_vec_pretty(&without_secrets(why.json))?)?;
-        }
-    }
-    let metrics = client.download(op::GetPrometheusMetrics::new());
-    if let Ok(response) = metrics.await
-        && let Ok(body) = response.collect().await
-    {
-        add("metrics.txt", &body.to_bytes())?;
-    }
-    for (name, command) in COMMANDS.into_iter().filter(|_| cfg!(target_os = "linux")) {
-        // Skip commands that this host does not have.
-        if let Ok(output) = Command::new(command[0]).args(&command[1..]).output() {
-            add(name, without_url_paths(&String::from_utf8_lossy(&output.stdout)).as_bytes())?;
-        }
-    }
-    archive
-        .into_inner()?
-        .finish()
+    let archive = support_bundle::collect(now, get).await?;
+    std::fs::write(&path, archive)
         .with_context(|| format!("failed to write {}", path.display()))?;
     if !global.json {
         print(&format!(
             "wrote {}. It excludes app commands, environment variables and labels. It \
-             includes node, app and image names, addresses and bramble's log\n",
+             includes node, app, image and user names, addresses and bramble's log\n",
             path.display()
         ))?;
     }
     Ok(0)
-}
-
-fn without_secrets(value: Value) -> Value {
-    let is_sensitive = |key: &str, value: &Value| REDACTED_KEYS.contains(&key) && !value.is_null();
-    match value {
-        Value::Object(fields) => {
-            let fields = fields.into_iter().map(|(key, value)| {
-                if is_sensitive(&key, &value) {
-                    let redacted = format!("redacted, {} characters", value.to_string().len());
-                    (key, Value::String(redacted))
-                } else {
-                    (key, without_secrets(value))
-                }
-            });
-            Value::Object(fields.collect::<Map<_, _>>())
-        }
-        Value::Array(items) => Value::Array(items.into_iter().map(without_secrets).collect()),
-        Value::String(text) => Value::String(redact_url_credentials(&text)),
-        other => other,
-    }
-}
-
-/// Redacts the user info and query string of URLs, because both may contain credentials.
-fn redact_url_credentials(text: &str) -> String {
-    let parts = text.split_inclusive([' ', '\n', '"', '\'', ',']).map(|part| {
-        let (address, end) = match part.rfind([' ', '\n', '"', '\'', ',']) {
-            Some(at) => part.split_at(at),
-            None => (part, ""),
-        };
-        let mut address = address.to_string();
-        if let Some(at) = address.find('?').filter(|_| address.contains('/')) {
-            address.replace_range(at + 1.., "...");
-        }
-        if let Some(begin) = address.find("://").map(|at| at + 3) {
-            let host = &address[begin..];
-            let host = &host[..host.find('/').unwrap_or(host.len())];
-            if let Some(at) = host.rfind('@') {
-                address.replace_range(begin..begin + at, "...");
-            }
-        }
-        address + end
-    });
-    parts.collect()
-}
-
-/// Reduces each URL to its scheme and host. Earlier versions logged the webhook's URL, whose path
-/// is its credential.
-fn without_url_paths(text: &str) -> String {
-    let redact = |word: &str| {
-        let host = word.find("://").map(|at| at + 3);
-        match host.and_then(|host| Some(host + word[host..].find('/')?)) {
-            Some(path) => format!("{}/...{}", &word[..path], &word[word.trim_end().len()..]),
-            None => word.to_string(),
-        }
-    };
-    redact_url_credentials(
-        &text.split_inclusive(char::is_whitespace).map(redact).collect::<String>(),
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn logs_keep_only_the_host_of_a_url() {
-        let log = "failed for url (https://me:pw@hooks.lan/T0/KEY) retry=true\n/var/lib is full\n";
-        let redacted = "failed for url (https://...@hooks.lan/... retry=true\n/var/lib is full\n";
-        assert_eq!(without_url_paths(log), redacted);
-    }
-
-    #[test]
-    fn redacts_possible_secrets() {
-        let app = json!({"apps": [{"id": "/a", "env": {"PW": "hidden"}, "cmd": "x --pw hidden",
-            "labels": {"HAPROXY_0_AUTH": "hidden"}, "args": null,
-            "lastTaskFailure": {"message": "fetching http://me:hidden@files/a?token=hidden: 404, no"},
-            "healthChecks": [{"path": "/up?key=hidden"}],
-            "container": {"docker": {"image": "redis", "parameters": [{"value": "hidden"}]}}}]});
-        let redacted = without_secrets(app).to_string();
-        assert!(
-            !redacted.contains("hidden") && redacted.contains("redis") && redacted.contains("/a"),
-            "{redacted}"
-        );
-        assert!(
-            redacted.contains("http://...@files/a?... 404, no") && redacted.contains("/up?..."),
-            "{redacted}"
-        );
-    }
 }

@@ -19,6 +19,8 @@ operations! {
     "/ui/part/images" () Leader { GET UiImages: ViewAll Any; }
     "/ui/part/volumes" () Leader { GET UiVolumes: View Any; }
     "/ui/part/masters" () Leader { GET UiMasters: View Any; }
+    "/ui/part/certificates" () Leader { GET UiCertificates: ViewAll Any; }
+    "/ui/support-bundle" () Leader { GET UiSupportBundle: Trusted Any; }
     "/ui/part/what-if" () Leader { GET UiWhatIf: ViewAll Any ?(node: Option<String>); }
     "/ui/part/backups" () Leader { GET UiBackups: Trusted Any; }
     "/ui/part/join" () Leader { GET UiJoin: Trusted Any; }

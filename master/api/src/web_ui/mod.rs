@@ -5,6 +5,7 @@ mod login;
 mod logs;
 mod parts;
 mod shared;
+mod support;
 mod usage;
 mod views;
 
@@ -14,10 +15,11 @@ pub(crate) use login::{
 };
 pub(crate) use logs::logs;
 pub(crate) use parts::{
-    backup, backups, images, join, masters, os, os_log, usage_of_app, usage_of_node, vendor_data,
-    volumes, what_if,
+    backup, backups, certificates, images, join, masters, os, os_log, usage_of_app, usage_of_node,
+    vendor_data, volumes, what_if,
 };
 pub(crate) use shared::WebUi;
+pub(crate) use support::support_bundle;
 pub(crate) use views::view;
 
 use super::error::ApiError;

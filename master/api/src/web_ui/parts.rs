@@ -50,6 +50,11 @@ pub(crate) fn masters(call: &RequestContext) -> Result<Reply, ApiError> {
     Ok(page(StatusCode::OK, parts::masters(language(&call.headers), &masters)))
 }
 
+pub(crate) fn certificates(call: &RequestContext) -> Result<Reply, ApiError> {
+    let certificates = (call.api().master()?.certificates)();
+    Ok(page(StatusCode::OK, parts::certificates(language(&call.headers), &certificates)))
+}
+
 /// Renders the instructions for joining another node.
 pub(crate) fn join(call: &RequestContext) -> Result<Reply, ApiError> {
     let token = call.join_token()?;

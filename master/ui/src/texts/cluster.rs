@@ -1,6 +1,15 @@
 //! Texts of the overview, nodes and networks.
 
 texts! {
+    backup_failed: "The backup failed", "백업에 실패했습니다", "备份失败", "バックアップに失敗しました";
+    backup_overdue: "A backup is overdue", "백업이 지연되고 있습니다", "备份已逾期", "バックアップが遅れています";
+    certificate_faulty: "Needs attention", "확인 필요", "需要处理", "要確認";
+    certificate_source: "Source", "출처", "来源", "取得元";
+    certificate_valid: "Valid", "유효", "有效", "有効";
+    certificates: "Certificates", "인증서", "证书", "証明書";
+    no_certificates: "No route has a certificate", "인증서가 있는 라우트가 없습니다", "没有使用证书的路由", "証明書のあるルートはありません";
+    notifications_fail: "Notifications are not delivered", "알림이 전달되지 않습니다", "通知无法送达", "通知が届いていません";
+    support_bundle: "Support bundle", "지원 번들", "支持包", "サポートバンドル";
     add_node: "Add node", "노드 추가", "添加节点", "ノードを追加";
     address: "Address", "주소", "地址", "アドレス";
     agent: "Agent", "에이전트", "代理", "エージェント";

@@ -92,6 +92,7 @@ pub(super) fn actions(context: &Context<'_>, record: &JobRecord) -> Markup {
                 t.confirm_kill_runs()).item())
         }
         @if job.trigger != Trigger::Single {
+            a href={ (links::job_url(job.name.as_str())) "?tab=configuration" } { (t.edit()) }
             (Action::new(if job.disabled { t.enable() } else { t.disable() }, op::PutJob::new(job.name.as_str()))
                 .body(&toggled).item())
         }

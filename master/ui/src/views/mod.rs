@@ -4,6 +4,7 @@ pub mod alerts;
 pub mod app;
 pub mod apps;
 mod backups;
+pub mod certificates;
 pub mod deployments;
 pub mod editor;
 pub mod events;

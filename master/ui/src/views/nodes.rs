@@ -72,7 +72,11 @@ pub(crate) fn view(context: &Context<'_>) -> View {
         table.row(agent.id.as_str(), [
             html! {
                 (links::node(&agent.id, &agent.name)) " "
-                (role(context, agent)) small.line { (agent.reach.host) }
+                (role(context, agent))
+                small.line {
+                    (agent.reach.host)
+                    @if let Some(version) = context.vitals(&agent.id).and_then(|vitals| vitals.version.as_ref()) { " · " (version) }
+                }
             },
             html! {
                 (status(context, agent))

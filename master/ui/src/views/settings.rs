@@ -1,4 +1,4 @@
-//! The user's account, other users, the settings of nodes, the masters and backups.
+//! The user's account, other users, the settings of nodes, the masters, certificates and backups.
 
 use super::setting_tables;
 use crate::components::{
@@ -19,12 +19,20 @@ pub(crate) fn view(context: &Context<'_>) -> View {
     View::new(
         t.settings(),
         html! {
-            (Header { title: t.settings(), ..Header::default() })
+            (Header {
+                title: t.settings(),
+                actions: html! { @if is_admin { a.button href="/ui/support-bundle" download { (t.support_bundle()) } } },
+                ..Header::default()
+            })
             @if let Some((name, _)) = request.user { (account(context, name)) }
             @if is_admin { (users(context)) }
             @if is_admin { (setting_tables::cluster(context)) (setting_tables::nodes(context)) }
             (section(t.masters(), html! {},
                 part("/ui/part/masters", offline, empty(t.loading(), "", html! {}))))
+            @if request.may(Role::View, "/") {
+                (section(t.certificates(), html! {},
+                    part("/ui/part/certificates", context.state.secrets.len() as u64, empty(t.loading(), "", html! {}))))
+            }
             @if is_admin { (super::backups::view(context)) }
             @if is_admin { (section(t.backup(), html! {}, html! {
                 form.card.pad.stack method="post" action="/ui/backup" data-download {
