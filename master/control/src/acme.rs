@@ -13,6 +13,7 @@ mod history;
 mod order;
 mod problems;
 mod settings;
+mod unused;
 
 pub use settings::{AcmeServer, DnsChallenge, dns_server, host_error};
 
@@ -22,6 +23,7 @@ use crate::propose::Propose;
 use crate::store::Store;
 use crate::vault::{Vault, VaultError};
 use bramble_core::alerts::AlertKind;
+use bramble_core::command::Command;
 use bramble_core::model::{State, Time};
 use bramble_net::validity;
 use bramble_protocol::ACME_ORDERS;
@@ -195,6 +197,7 @@ impl Acme {
                 changed.await;
                 continue;
             };
+            self.remove_unused_certificates(server).await;
             let hosts = self.dispatcher.certificates().subscribe().borrow().clone();
             let wait = match self.next(server, &hosts) {
                 Some((Duration::ZERO, host, need)) => {
@@ -211,6 +214,18 @@ impl Acme {
             tokio::select! {
                 _ = timeout(wait, changed) => {}
                 () = self.store.clock().day_changed() => {}
+            }
+        }
+    }
+
+    async fn remove_unused_certificates(&self, server: &AcmeServer) {
+        let now = self.store.now();
+        for name in self.store.read(|state| unused::certificates(state, &server.hosts, now)) {
+            match self.propose.propose(Command::RemoveSecret { name: name.clone() }).await {
+                Ok(_) => tracing::info!(name, "removed an unused ACME certificate"),
+                Err(error) => {
+                    tracing::warn!(name, %error, "failed to remove an unused ACME certificate, will retry")
+                }
             }
         }
     }

@@ -260,3 +260,22 @@ fn acme_is_set_for_the_cluster_without_a_restart() {
         certificate(&node, "admin.example.com").is_none().then_some(())
     });
 }
+
+#[e2e(full, slots = 2)]
+fn the_certificate_of_a_removed_route_is_deleted_after_its_lifetime() {
+    let (mut node, _servers) = start(LONG_S);
+    for host in ["kept.example.com", "gone.example.com"] {
+        deploy(&node, host, None);
+        wait_for_acme(&node, host);
+    }
+    node.succeeds(&["rm", "gone", "--wait"]);
+    let has = |node: &Node, host: &str| {
+        node.succeeds(&["secrets"]).contains(&format!("acme-certificate/{host}"))
+    };
+    assert!(has(&node, "gone"));
+    node.stop(nix::sys::signal::Signal::SIGTERM);
+    node.set_env("BRAMBLE_TEST_CLOCK_OFFSET_S", &(91 * 24 * 3600).to_string());
+    node.up();
+    eventually("the deletion", || (!has(&node, "gone")).then_some(()));
+    assert!(has(&node, "kept"));
+}

@@ -26,8 +26,9 @@ pub use forward_auth::ForwardAuth;
 pub use http::{AcmeChallenge, HttpRoute, HttpRoutes, HttpUser, RouteEntry};
 pub use members::{Member, MemberGroup, Members, ServiceAddress};
 pub(crate) use ports::has_route_for;
+pub use ports::routes;
 pub use ports::{PortExposure, PortOptions, VIP_RANGE, Vip};
-pub(crate) use ports::{can_be_woken, restricted_host_ports, routes};
+pub(crate) use ports::{can_be_woken, restricted_host_ports};
 pub use topology::{ServedPort, Topology};
 
 use crate::model::{

@@ -276,7 +276,7 @@ pub(crate) fn restricted_host_ports(app: &App) -> impl Iterator<Item = bool> {
     ports(app, &[]).into_iter().map(|port| port.is_restricted())
 }
 
-pub(crate) fn routes(app: &App) -> impl Iterator<Item = HttpRoute> {
+pub fn routes(app: &App) -> impl Iterator<Item = HttpRoute> {
     let ports = declared_ports(app).into_iter().enumerate();
     ports.filter_map(|(at, port)| HttpRoute::of(app.policy().for_port(at, port.labels)))
 }
