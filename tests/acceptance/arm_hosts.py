@@ -3,8 +3,10 @@
 import pathlib
 
 import cloud_init
+import containers
 import package
 import release
+import workload
 from lan import Lan
 from nodes import Node, debian_disk, debian_machine
 from steps import step, until
@@ -36,3 +38,31 @@ def run(work: pathlib.Path) -> None:
         step(f"on {machine}, the container and `exec` have the service's user and groups")
     for host in (pi, vm):
         host.cut_power()
+
+
+def run_after_2038(work: pathlib.Path) -> None:
+    """The 32-bit binary on a host whose time no longer fits into 32 bits."""
+    lan = Lan(work)
+    lan.ntp_enabled = False
+    machine = [*debian_machine(ARMHF, "armhf"), "-rtc", "base=2040-06-01T12:00:00"]
+    vm = Node(lan, debian_disk(lan, "vm", ARMHF), machine).power_on()
+    until("ssh", vm.boot_id)
+    vm.ssh("date -s 2040-06-01")
+    vm.upload(release.artifact("armv7"), "/usr/bin/bramble")
+    vm.ssh("systemd-run --unit bramble --property Delegate=yes bramble up --open-api")
+    vm.wait_for_open_api()
+    client = workload.Client(release.bramble(), "--url", vm.vm.url)
+    client("load", containers.save(work / "web.tar", "web:1", "armhf"))
+    volume = {"containerPath": "/data", "mode": "RW", "persistent": {"size": 10}}
+    client.deploy({"id": "web", "cmd": "echo started; exec sleep 10000", "cpus": 0.1, "mem": 32,
+                   "networks": [{"mode": "container/bridge"}],
+                   "container": {"type": "MESOS", "docker": {"image": "web:1"}, "volumes": [volume]}})
+    assert client.inside("web", "echo note > /data/note; cat /data/note") == "note\n"
+    assert client.json("status")["date"].startswith("2040-06-01")
+    for command in ("logs web --timestamps --since 1h", "--json events web --since 1h"):
+        assert "2040-06-01" in vm.ssh(f"bramble {command}"), command
+    vm.ssh("bramble backup create --all /root/saved --unencrypted --live")
+    vm.ssh("bramble ca > ca.pem && curl -fsS --cacert ca.pem https://127.0.0.1:8080/ping")
+    workload.check_doctor(client)
+    step("in 2040, a container runs, and logs, events, a backup and HTTPS work")
+    vm.cut_power()
