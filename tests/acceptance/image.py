@@ -60,8 +60,6 @@ def run(work):
     storage.truncate_stores(nodes["n2"])
     for node in nodes.values():
         node.cut_power()
-    # A master that leads with a clock in 2040 would take the cluster's time there.
-    nodes["n3"].command += ["-rtc", "base=utc"]
     storage.check_reported_without_quorum(nodes["n2"].power_on())
     for name in ("n1", "n3"):
         nodes[name].power_on()

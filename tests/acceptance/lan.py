@@ -12,6 +12,7 @@ import struct
 import subprocess
 import threading
 import time
+from collections.abc import Sequence
 
 import containers
 from release import DIST
@@ -67,8 +68,8 @@ class Port:
 class Lan:
     """All servers end with the journey's PID namespace."""
 
-    def __init__(self, work):
-        self.work, self.ports = work, 0
+    def __init__(self, work: pathlib.Path, ntp_address: str = ROUTER, dhcp_options: Sequence[str] = ()):
+        self.work, self.ports, self.ntp_address = work, 0, ntp_address
         self.ca, self.key = work / "ca.pem", work / "ssh-key"
         self.ntp_enabled = True
         run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.key)
@@ -84,7 +85,8 @@ class Lan:
         self.spawn("dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--no-resolv", "--no-hosts",
                    "--no-ping", "--user=root", f"--pid-file={work}/dnsmasq.pid", f"--interface={SWITCH}",
                    f"--dhcp-range={DHCP_RANGE}", f"--dhcp-leasefile={work}/leases", "--domain=test",
-                   "--local=/#/", f"--host-record=registry.test,files.test,{SERVERS}")
+                   "--local=/#/", f"--host-record=registry.test,files.test,{SERVERS}",
+                   *(f"--dhcp-option={option}" for option in dhcp_options))
         web = http.server.ThreadingHTTPServer((SERVERS, 8000), functools.partial(WebHandler, directory=DIST))
         for serve in (web.serve_forever, self.serve_time):
             threading.Thread(target=serve, daemon=True).start()
@@ -98,9 +100,9 @@ class Lan:
         return Port(self.ports, self.work / "leases")
 
     def serve_time(self):
-        """SNTP (RFC 4330) on the router."""
+        """SNTP (RFC 4330)."""
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
-            server.bind((ROUTER, 123))
+            server.bind((self.ntp_address, 123))
             while True:
                 request, client = server.recvfrom(128)
                 now = struct.pack(">Q", int((time.time() + NTP_TO_UNIX_SECONDS) * 2**32) % 2**64)

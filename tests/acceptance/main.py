@@ -10,6 +10,7 @@ import arm
 import arm_hosts
 import backup
 import boot
+import clock
 import cloud_init
 import compose
 import hardware
@@ -28,6 +29,7 @@ from release import RESULTS
 JOURNEYS = {
     "compose": compose.run,
     "image": image.run,
+    "clock": clock.run,
     "hardware": hardware.run,
     "system": system.run,
     # Playwright is installed only for these two journeys.
@@ -43,6 +45,7 @@ JOURNEYS = {
     "lab": lab.run,
     "arm": arm.run,
     "arm-hosts": arm_hosts.run,
+    "arm-2038": arm_hosts.run_after_2038,
     "slow": slow.run,
     "windows": windows.run,
     "boot": boot.run,

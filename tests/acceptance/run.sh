@@ -16,8 +16,8 @@ PYTHONPATH+=:$PWD/tests/e2e/conformance/page:$results/page
 # Detects a hang: the longest journeys take about 30 minutes without KVM. Preparation does not count.
 journey_seconds_max=3600
 journeys=("$@")
-usual=(compose image hardware system browser network volumes backup package package-docker cloud-init
-    lost-node in-docker lab slow windows arm arm-hosts)
+usual=(compose image clock hardware system browser network volumes backup package package-docker cloud-init
+    lost-node in-docker lab slow windows arm arm-hosts arm-2038)
 [[ $# -gt 0 ]] || journeys=("${usual[@]}")
 
 fail() {
@@ -61,6 +61,11 @@ prepare() {
         cross/foreign.sh arm64 "$results/arm64" busybox-static
         PREVIOUS=$(tests/acceptance/previous.sh arm)
         ;;
+    arm-2038)
+        cross/prerequisites.sh emulate-aarch64
+        cross/foreign.sh armhf "$results/armhf" busybox-static
+        tests/acceptance/debian.sh "$results/debian-armhf" minimal armhf
+        ;;
     arm-hosts)
         cross/prerequisites.sh emulate-aarch64
         for architecture in arm64 armhf; do
@@ -71,7 +76,7 @@ prepare() {
         ;;
     esac
     case $1 in
-    image | volumes | backup | lost-node | slow | browser) python3 tests/acceptance/release.py x86 ;;
+    image | clock | volumes | backup | lost-node | slow | browser) python3 tests/acceptance/release.py x86 ;;
     arm) python3 tests/acceptance/release.py pi ;;
     esac
     export PREVIOUS
