@@ -2,6 +2,7 @@
 //!
 //! `BRAMBLE_SOAK_MINUTES` sets the duration, and `BRAMBLE_SOAK_SEED` the seed.
 
+mod ageing;
 mod faults;
 mod growth;
 mod workloads;

@@ -14,6 +14,7 @@ use bramble_net::{read_frame, write_frame};
 use bramble_protocol::codec;
 use bramble_protocol::gateway::{AppTraffic, FromGateway, GATEWAY_SOCKET, ToGateway};
 use bramble_protocol::usage::{HostUsage, Span, TaskUsage, UsageReport, UsageStep};
+use bramble_storage::Timer;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,7 +27,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 /// Maximum wait for the gateway's traffic counters.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an app without tasks on this node stays in its metrics.
-const EXITED_TTL: Duration = Duration::from_secs(10 * 60);
+const EXITED_TTL: Timer = Timer::new("exited-metrics", Duration::from_secs(10 * 60));
 const SAVE_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
 /// Collects usage measurements and their history. Cheap to clone.
@@ -59,7 +60,7 @@ impl ExitedUsage {
             }
         }
         self.busy_ms.retain(|app, (_, exited_at)| {
-            now - *exited_at < EXITED_TTL || running.iter().any(|task| task.app == *app)
+            now - *exited_at < EXITED_TTL.duration() || running.iter().any(|task| task.app == *app)
         });
         self.busy_ms.iter().map(|(app, (ms, _))| (app.clone(), *ms)).collect()
     }
@@ -160,7 +161,7 @@ fn an_app_leaves_the_metrics_some_time_after_its_last_task() {
     };
     let (mut exited, start) = (ExitedUsage::default(), Instant::now());
     let mut total = |periods, tasks: &[TaskUsage]| {
-        exited.update(tasks, start + EXITED_TTL * periods).into_values().next()
+        exited.update(tasks, start + EXITED_TTL.duration() * periods).into_values().next()
     };
     assert_eq!(total(0, &[task("a")]), None);
     assert_eq!(total(0, &[task("b")]), Some(7));

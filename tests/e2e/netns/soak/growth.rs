@@ -1,31 +1,103 @@
 //! Detects resources that a node leaks.
 
+use crate::scenarios::volumes::sh;
 use bramble_tests::{Node, succeed};
+use serde_cbor::Value;
+use std::collections::BTreeMap;
 use std::fs;
 
+/// The size of each resource, by its name. Names of sizes that vary slightly end with `KiB`.
 #[derive(Debug)]
-pub struct Usage {
-    memory_kib: usize,
-    descriptors: usize,
-    mounts: usize,
-    rule_lines: usize,
-    cgroups: usize,
-}
+pub struct Usage(pub BTreeMap<String, usize>);
 
 impl Usage {
     pub fn of(node: &Node) -> Self {
-        let read = |file| fs::read_to_string(format!("/proc/{}/{file}", node.pid())).unwrap();
-        let status = read("status");
-        let memory = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
-        let mut nft = node.inside("nft");
-        nft.args(["list", "ruleset"]);
-        Self {
-            memory_kib: memory.trim_end_matches("kB").trim().parse().unwrap(),
-            descriptors: fs::read_dir(format!("/proc/{}/fd", node.pid())).unwrap().count(),
-            mounts: read("mounts").lines().count(),
-            rule_lines: succeed(nft).lines().count(),
-            cgroups: node.cgroups().len(),
+        let mut usage = Self(BTreeMap::new());
+        usage.add_processes("node", &[node.pid()]);
+        usage.set(
+            "mounts",
+            fs::read_to_string(format!("/proc/{}/mounts", node.pid())).unwrap().lines().count(),
+        );
+        usage.set("firewall rules", lines(node, "nft list ruleset"));
+        usage.set("cgroups", node.cgroups().len());
+        usage
+    }
+
+    /// Also measures what only a node with a constant set of tasks keeps constant.
+    pub fn of_steady(node: &Node) -> Self {
+        let mut usage = Self::of(node);
+        let processes = node.leftovers().processes;
+        usage.set("processes", processes.len());
+        usage.add_processes("task", &processes);
+        usage.set("links and routes", lines(node, "ip -o link; ip route show table all; ip rule"));
+        usage.set(
+            "metric series",
+            node.api("GET", "/metrics/prometheus", None).expect(200).body.lines().count(),
+        );
+        for (suffix, flag) in [("inodes", "--inodes"), ("KiB", "-k")] {
+            // A file may disappear during the count.
+            let script = format!("du -sx {flag} data/master/* data/agent/* data/* run || true");
+            for (size, path) in
+                sh(node.root(), &script).lines().filter_map(|line| line.split_once('\t'))
+            {
+                usage.set(&format!("{path} {suffix}"), size.parse().unwrap());
+            }
         }
+        for (name, table) in state(node) {
+            usage.set(&format!("state/{name}"), values(&table));
+        }
+        usage
+    }
+
+    fn set(&mut self, name: &str, size: usize) {
+        self.0.insert(name.into(), size);
+    }
+
+    fn add_processes(&mut self, name: &str, pids: &[i32]) {
+        let memory = pids.iter().filter_map(|pid| {
+            let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+            let text = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
+            text.trim_end_matches("kB").trim().parse::<usize>().ok()
+        });
+        self.set(&format!("{name} memory KiB"), memory.sum());
+        let descriptors =
+            pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/fd"))).flatten();
+        self.set(&format!("{name} descriptors"), descriptors.count());
+    }
+}
+
+fn lines(node: &Node, script: &str) -> usize {
+    let mut shell = node.inside("sh");
+    shell.args(["-ec", script]);
+    succeed(shell).lines().count()
+}
+
+/// Reads the replicated state without its type, so that a new table is measured too.
+fn state(node: &Node) -> BTreeMap<String, Value> {
+    #[derive(serde::Deserialize)]
+    struct Envelope<'a> {
+        contents: &'a [u8],
+    }
+    #[derive(serde::Deserialize)]
+    struct Contents {
+        state: BTreeMap<String, Value>,
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("state");
+    node.succeeds(&["backup", "create", file.to_str().unwrap(), "--unencrypted"]);
+    let snapshot = bramble_io::backup::open(&fs::read(file).unwrap(), None).unwrap().snapshot;
+    let envelope: Envelope = serde_cbor::from_slice(&snapshot).unwrap();
+    serde_cbor::from_slice::<Contents>(envelope.contents).unwrap().state
+}
+
+/// Counts the values in a table. An array of numbers is a key or a digest, and counts once.
+fn values(value: &Value) -> usize {
+    match value {
+        Value::Array(all) if !matches!(all.first(), Some(Value::Integer(0..=255))) => {
+            all.iter().map(values).sum()
+        }
+        Value::Map(all) => all.values().map(|value| values(value).max(1)).sum(),
+        _ => 1,
     }
 }
 
@@ -34,14 +106,11 @@ impl Usage {
 pub fn assert_none(samples: &[Usage]) {
     let quarter = samples.len() / 4;
     let (early, late) = (&samples[quarter..2 * quarter], &samples[samples.len() - quarter..]);
-    let check = |name: &str, value: fn(&Usage) -> usize, percent: usize| {
-        let before = early.iter().map(value).max().unwrap();
-        let after = late.iter().map(value).min().unwrap();
-        assert!(after * 100 <= before * percent, "{name} grew from {before} to {after}");
-    };
-    check("memory", |usage| usage.memory_kib, 120);
-    check("file descriptors", |usage| usage.descriptors, 100);
-    check("mounts", |usage| usage.mounts, 100);
-    check("firewall rules", |usage| usage.rule_lines, 100);
-    check("cgroups", |usage| usage.cgroups, 100);
+    let grown = late[0].0.keys().filter_map(|name| {
+        let size = |usage: &Usage| usage.0.get(name).copied().unwrap_or(0);
+        let (before, after) = (early.iter().map(size).max()?, late.iter().map(size).min()?);
+        let percent = if name.ends_with("KiB") { 120 } else { 100 };
+        (after * 100 > before * percent).then(|| format!("{name} grew from {before} to {after}"))
+    });
+    assert_eq!(Vec::from_iter(grown), [""; 0]);
 }
