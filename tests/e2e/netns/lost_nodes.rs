@@ -185,7 +185,7 @@ fn a_replacement_prefers_a_backup_to_a_replica_that_missed_it() {
 }
 
 /// Runs a script while a host is off. `$1` is its data directory.
-fn while_off(cluster: &mut Cluster, host: usize, script: &str) {
+pub fn while_off(cluster: &mut Cluster, host: usize, script: &str) {
     cluster.lab.power_off(host);
     let node = cluster.lab.node(host);
     sh(node.root(), &format!("set -- {}; {script}", node.data_dir().display()));
@@ -193,10 +193,10 @@ fn while_off(cluster: &mut Cluster, host: usize, script: &str) {
 }
 
 const SAVE_DISK: &str = "cp -a $1 card";
-const REVERT_DISK: &str = "rm -r $1/* && cp -a card/. $1";
+pub const REVERT_DISK: &str = "rm -r $1/* && cp -a card/. $1";
 
 /// Saves the disk of host 1 while its volume has "old", and then replicates "new".
-fn outdate_saved_owner(mut cluster: Cluster) -> Cluster {
+pub fn outdate_saved_owner(cluster: &mut Cluster) {
     require_btrfs();
     let (node, owner) = (cluster.lab.node(0), cluster.lab.node(1).name.clone());
     node.succeeds(&[
@@ -214,17 +214,17 @@ fn outdate_saved_owner(mut cluster: Cluster) -> Cluster {
     ]);
     cluster.write(&[0], "POST", "/v2/apps", &volume_app("db", "db", "exec sleep 1000").to_string());
     write_and_replicate(cluster.lab.node(0), ("db", "db"), "echo old > data/file");
-    while_off(&mut cluster, 1, SAVE_DISK);
+    while_off(cluster, 1, SAVE_DISK);
     eventually("the task", || {
         cluster.lab.node(0).bramble(&["exec", "db", "true"]).status.success().then_some(())
     });
     write_and_replicate(cluster.lab.node(0), ("db", "db"), "echo new > data/file");
-    cluster
 }
 
 #[e2e(seconds = 50, slots = 2)]
 fn an_owner_that_went_back_in_time_keeps_the_newer_replica() {
-    let mut cluster = outdate_saved_owner(Cluster::form(1, 1));
+    let mut cluster = Cluster::form(1, 1);
+    outdate_saved_owner(&mut cluster);
     while_off(&mut cluster, 1, REVERT_DISK);
     let node = cluster.lab.node(0);
     node.doctor_reports("bramble volume failover db`. To use");
@@ -238,10 +238,10 @@ fn an_owner_that_went_back_in_time_keeps_the_newer_replica() {
 
 /// Reverts the owner while its replica is off, and runs `change` before the replica returns.
 fn revert_unnoticed(change: impl FnOnce(&Node)) -> Cluster {
-    let cluster = Cluster::form(1, 2);
+    let mut cluster = Cluster::form(1, 2);
     let master = cluster.lab.node(0).name.clone();
     cluster.lab.node(0).succeeds(&["node", "drain", &master]);
-    let mut cluster = outdate_saved_owner(cluster);
+    outdate_saved_owner(&mut cluster);
     cluster.lab.node(0).succeeds(&["node", "undrain", &master]);
     cluster.lab.power_off(2);
     cluster.lab.node(0).until_connected(&cluster.lab.node(2).name, false);
@@ -328,26 +328,25 @@ fn a_master_that_has_forgotten_the_others_rejoins_them() {
 }
 
 /// Returns once the only voter has found that its log lacks the app that runs on the other node.
-fn revert_voter(mut cluster: Cluster, marker: &str) -> Cluster {
-    while_off(&mut cluster, 0, SAVE_DISK);
+pub fn revert_voter(cluster: &mut Cluster, marker: &str) {
+    while_off(cluster, 0, SAVE_DISK);
     let mut app: serde_json::Value = serde_json::from_str(&sleep_app("june", marker, 1)).unwrap();
     app["constraints"] = serde_json::json!([["hostname", "IS", cluster.lab.node(1).name]]);
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     let tasks = cluster.wait_for_sleepers(marker, 1);
     cluster.lab.node(0).running("june", 1);
-    while_off(&mut cluster, 0, REVERT_DISK);
+    while_off(cluster, 0, REVERT_DISK);
     eventually("the exit of the master", || (!cluster.lab.node_mut(0).is_up()).then_some(()));
     cluster.lab.start([0]);
     cluster.lab.node(0).doctor_reports("went back in time");
     assert_eq!(cluster.sleepers(marker), tasks);
-    cluster
 }
 
 #[e2e(seconds = 40, slots = 2)]
 fn a_learner_keeps_the_state_that_its_reverted_voter_lacks() {
     let mut cluster = Cluster::of(hosts(2, 0), 1);
     cluster.start_all();
-    let mut cluster = revert_voter(cluster, "8101");
+    revert_voter(&mut cluster, "8101");
     cluster.lab.node_mut(1).stop(Signal::SIGTERM);
     cluster.lab.node(1).offline(&["recover", "--yes"]);
     cluster.lab.start([1]);
@@ -390,10 +389,10 @@ fn a_reverted_voter_is_detected_after_it_has_overtaken_its_learner_and_restarted
 
 #[e2e(full, seconds = 40, slots = 2)]
 fn a_reverted_master_leads_its_agent_again_after_a_restore() {
-    let cluster = Cluster::form(1, 1);
+    let mut cluster = Cluster::form(1, 1);
     let backup = cluster.lab.node(0).root().join("state");
     cluster.lab.node(0).succeeds(&["backup", "create", text(&backup), "--unencrypted"]);
-    let mut cluster = revert_voter(cluster, "8102");
+    revert_voter(&mut cluster, "8102");
     cluster.lab.node_mut(0).stop(Signal::SIGTERM);
     cluster.lab.node(0).offline(&["restore", text(&backup), "--yes"]);
     cluster.lab.start([0]);

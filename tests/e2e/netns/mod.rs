@@ -31,6 +31,7 @@ mod outages;
 pub(crate) mod overlay_ports;
 mod patroni;
 mod reachability;
+mod remedies;
 mod routes;
 mod scaling;
 mod seaweedfs;
