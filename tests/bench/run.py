@@ -3,7 +3,8 @@
 
 usage: run.py BINARY [--quick] [--idle SECONDS] [--generator PATH]
               [--only one|many|gateway|services|jobs|frameworks|scaling|network|volumes|backup|kv|slow|
-                      node-loss|nomad|docker|docker-compose|coexistence|scale|scale-10000]
+                      node-loss|unattended|idle-writes|nomad|
+                      docker|docker-compose|coexistence|scale|scale-10000]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
 HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`),
@@ -11,6 +12,7 @@ Mesos frameworks (`frameworks`), autoscaling (`scaling`), the cluster network be
 wireguard-go (`network`), replicated volumes beside rsync (`volumes`), and the key-value store beside etcd
 (`kv`). `backup` compares with restic, and needs 35 GB. `slow` puts three masters on emulated SD cards.
 `scale` and `scale-10000`, with simulated agents, run only on request.
+`unattended` measures growth, the journal and old logs. `idle-writes` takes two hours, and runs on request.
 `nomad` compares one node with HashiCorp Nomad, if Nomad is installed, and `docker` a cold deploy with
 Docker. `docker-compose` compares `compose up`, and measures service addresses.
 `coexistence` measures self-repair, a VPS in front of home nodes, and `docker ps`.
@@ -54,6 +56,7 @@ import scaling  # noqa: E402
 import service_addresses  # noqa: E402
 import services  # noqa: E402
 import slow  # noqa: E402
+import unattended  # noqa: E402
 import volumes  # noqa: E402
 from image import busybox_image  # noqa: E402
 from node_driver import Node  # noqa: E402
@@ -61,14 +64,14 @@ from node_driver import Node  # noqa: E402
 Rows = list[tuple[str, str, str]]
 # The arguments are the binary, an empty directory, the rows to append to, and whether `--quick` is set.
 Benchmark = Callable[[str, str, Rows, bool], None]
-ON_REQUEST = ("scale", "scale-10000")
+ON_REQUEST = ("idle-writes", "scale", "scale-10000")
 
 parser = argparse.ArgumentParser(description="Measure bramble on this machine.")
 parser.add_argument("binary")
 parser.add_argument("--quick", action="store_true")
 parser.add_argument("--only",
                     choices=["one", "many", "gateway", "services", "jobs", "scaling", "network", "volumes",
-                             "node-loss",
+                             "node-loss", "unattended", "idle-writes",
                              "backup", "frameworks", "kv", "slow", "nomad", "docker", "docker-compose",
                              "coexistence", "scale", "scale-10000"])
 parser.add_argument("--generator", default="target/release/bramble-load", type=os.path.abspath)
@@ -267,6 +270,8 @@ def benchmarks() -> list[tuple[str, Benchmark]]:
         ("volumes", volumes.measure),
         ("backup", backup.measure),
         ("node-loss", node_loss.measure),
+        ("unattended", unattended.measure),
+        ("idle-writes", unattended.measure_idle),
         ("kv", kv.measure),
         ("slow", slow.measure),
         ("nomad", nomad.measure),
