@@ -122,6 +122,7 @@ test-full)
     need knotd knot "a DNS server that accepts updates"
     need knsupdate knot-dnsutils "updates it from a job"
     need prometheus prometheus "tests service discovery through the API"
+    need prometheus-alertmanager prometheus-alertmanager "receives notifications in tests"
     need qemu-storage-daemon qemu-system-common "emulates a slow SD card"
     need buildah buildah "builds the image of a Compose service"
     need sqlite3 sqlite3 "a database that writes to a replicated volume"
@@ -296,7 +297,7 @@ one_qemu
 # network. Mask them during the installation and leave them disabled afterwards.
 quiet_services=()
 for service in docker-registry haproxy prometheus prometheus-node-exporter libvirt-daemon-system postgresql \
-    samba nfs-ganesha etcd-server patroni; do
+    samba nfs-ganesha etcd-server patroni prometheus-alertmanager; do
     if [[ " ${packages[*]} " == *" $service "* && -d /run/systemd/system ]]; then
         case $service in
         # libvirtd would add a bridge and firewall rules to the host network; the lab has its own network.

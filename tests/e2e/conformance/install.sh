@@ -3,7 +3,7 @@
 # directory below DIRECTORY. The versions are pinned beside this script.
 set -euo pipefail
 
-client=${1:?python, dcos, shpkpr, chronos, etcd, openapi, page, npm, compose, mesos, nomad, rclone, docker-py, docker-cli, traefik, seaweedfs or cargo-deny}
+client=${1:?python, dcos, shpkpr, chronos, etcd, openapi, page, npm, compose, mesos, nomad, ntfy, rclone, docker-py, docker-cli, traefik, seaweedfs or cargo-deny}
 directory=${2:?a directory}
 here=$(cd "$(dirname "$0")" && pwd)
 mkdir -p "$directory"
@@ -15,7 +15,7 @@ case $client in
 python | dcos | shpkpr | chronos | etcd | openapi | mesos | docker-py) pins=("$here/$client/requirements.txt") ;;
 page) pins=("$here/page/requirements.txt" "$here/page/package.json" "$here/page/package-lock.json") ;;
 npm) pins=("$here/npm/package.json" "$here/npm/package-lock.json") ;;
-compose | nomad | rclone | restic | cargo-deny | docker-cli | traefik | seaweedfs) pins=("$here/$client/version") ;;
+compose | nomad | ntfy | rclone | restic | cargo-deny | docker-cli | traefik | seaweedfs) pins=("$here/$client/version") ;;
 *) echo "no such client: $client" >&2 && exit 2 ;;
 esac
 wanted=$(cat "${pins[@]}" | sha256sum)
@@ -59,7 +59,7 @@ mesos)
     echo "$wanted" >"$place/pins"
     exit
     ;;
-compose | nomad | rclone | restic | cargo-deny | docker-cli | traefik | seaweedfs)
+compose | nomad | ntfy | rclone | restic | cargo-deny | docker-cli | traefik | seaweedfs)
     # Debian 12 has only version 1 of Docker Compose, which follows other rules.
     program=${client/compose/docker-compose}
     conda_forge "$place.new/prefix" --no-deps "$program=$(<"${pins[0]}")"

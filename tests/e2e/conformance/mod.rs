@@ -13,5 +13,6 @@ mod haproxy;
 mod marathon_lb;
 mod monitor;
 mod pod_samples;
+mod receivers;
 mod samples;
 mod shpkpr;

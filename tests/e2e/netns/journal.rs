@@ -1,7 +1,9 @@
 //! The journal and logs across nodes, power cuts and the loss of the leader.
 
 use crate::netns::cluster::{Cluster, sleep_app};
-use bramble_tests::e2e;
+use crate::scenarios::backup_items::schedule;
+use crate::scenarios::volumes::sh;
+use bramble_tests::{Client, ResticServer, e2e};
 use serde_json::Value;
 
 fn events(cluster: &Cluster, host: usize, query: &str) -> Option<Vec<Value>> {
@@ -83,4 +85,30 @@ fn logs_span_restarts_updates_and_nodes() {
         output.stdout == b"moved\n" && String::from_utf8_lossy(&output.stderr).contains(&notice),
         "{output:?}"
     );
+}
+
+#[e2e(full, slots = 4, seconds = 70)]
+fn a_browser_shows_what_happened_during_the_night() {
+    let browser = Client::browser();
+    let mut cluster = Cluster::form(1, 1);
+    let node = cluster.lab.node(0);
+    let server = ResticServer::start(node, &node.root().join("server"));
+    schedule(node, ResticServer::URL, "--live");
+    let app = serde_json::json!({"id": "web", "cpus": 0.1, "mem": 16, "labels": {"HAPROXY_0_VHOST": "shop.test"},
+        "cmd": "case $MESOS_TASK_ID in *.1) echo index corrupt;; *) echo stale lock;; esac; exit 3"});
+    cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
+    sh(&server.directory, "rm keys/*");
+    node.fails(&["backup", "run"]);
+    cluster.wait_for("many crashes", || {
+        (node.succeeds(&["logs", "web", "--since", "1h"]).lines().count() > 7).then_some(())
+    });
+    let saved = node.data_dir().join("master/journal/cluster/00000000");
+    cluster.wait_for("the saved alert", || {
+        std::fs::read_to_string(&saved).ok()?.find("the last backup failed")
+    });
+    drop(server);
+    (0..2).for_each(|host| cluster.lab.power_off(host));
+    (0..2).for_each(|host| cluster.lab.power_on(host));
+    cluster.wait_healthy();
+    browser.run(cluster.lab.node(0), "night.py");
 }

@@ -87,7 +87,7 @@ fn damage(directory: &Path, listing: &str) {
     sh(directory, &format!("printf damage | dd of=$({listing}) bs=1 seek=99 conv=notrunc"));
 }
 
-fn schedule(node: &Node, repository: &str, mode: &str) {
+pub fn schedule(node: &Node, repository: &str, mode: &str) {
     node.load(&default_restic_image());
     let mut command = node.command(&[
         "backup",

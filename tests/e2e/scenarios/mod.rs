@@ -6,7 +6,7 @@ mod access;
 mod acme;
 mod agents;
 mod backup;
-mod backup_items;
+pub mod backup_items;
 mod bad_input;
 mod bootstrap;
 mod checks;

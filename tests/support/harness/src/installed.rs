@@ -57,6 +57,11 @@ impl Client {
         Self::install("traefik", &[])
     }
 
+    /// The ntfy server, from conda-forge.
+    pub fn ntfy() -> Self {
+        Self::install("ntfy", &[])
+    }
+
     /// The version of restic that scheduled backups use by default, from conda-forge.
     pub fn restic() -> Self {
         Self::install("restic", &[])
