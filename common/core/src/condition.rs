@@ -1,6 +1,8 @@
 //! Determines the condition of each app, and the cause if it is not healthy.
 
-use crate::model::{AgentId, AppId, AppRecord, Goal, Instance, State, Task, TaskState, Time};
+use crate::model::{
+    AgentId, AppId, AppRecord, Goal, Instance, RolloutPhase, State, Task, TaskState, Time,
+};
 use std::collections::BTreeSet;
 
 /// How long a task may run without passing its health check before that counts as a problem.
@@ -150,7 +152,7 @@ pub(crate) fn launch_problem(
     if crash_looping || (record.delay.until > now && record.last_failure.is_some()) {
         return Some(Problem::Crashing);
     }
-    if state.staged_rollout(id).is_some() {
+    if state.staged_rollout(id).is_some_and(|rollout| rollout.phase == RolloutPhase::Waiting) {
         return Some(Problem::AwaitingPromotion);
     }
     let is_overdue =
