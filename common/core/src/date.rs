@@ -1,5 +1,7 @@
 //! Derives the date from the wall clocks of the masters.
 
+pub use crate::model::{DAY_MS, Moment};
+
 use crate::model::Time;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -8,7 +10,6 @@ use std::cmp::Reverse;
 pub const EARLIEST_DATE: Time = Time(1_767_225_600_000);
 /// Clocks agree if they differ by at most this many milliseconds.
 pub const CLOCK_TOLERANCE_MS: u64 = 60_000;
-pub const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockReading {
@@ -24,19 +25,6 @@ impl ClockReading {
 
     pub fn agrees_with(self, date: Time) -> bool {
         self.time.0.abs_diff(date.0) <= CLOCK_TOLERANCE_MS
-    }
-}
-
-/// One instant on both time scales. Cluster time is ahead of the date if a wrong clock has advanced it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Moment {
-    pub cluster_time: Time,
-    pub date: Time,
-}
-
-impl From<Time> for Moment {
-    fn from(time: Time) -> Self {
-        Self { cluster_time: time, date: time }
     }
 }
 

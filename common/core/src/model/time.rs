@@ -11,6 +11,21 @@ use serde::{Deserialize, Serialize};
 #[serde(transparent)]
 pub struct Time(pub u64);
 
+pub const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// One instant on both time scales. Cluster time is ahead of the date if a wrong clock has advanced it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Moment {
+    pub cluster_time: Time,
+    pub date: Time,
+}
+
+impl From<Time> for Moment {
+    fn from(time: Time) -> Self {
+        Self { cluster_time: time, date: time }
+    }
+}
+
 impl Time {
     /// Returns whether the time is unset.
     pub fn is_zero(&self) -> bool {

@@ -1,7 +1,7 @@
 //! API users, roles and permissions.
 
 use super::{AppId, GroupId, State, Time};
-use crate::date::{DAY_MS, Moment};
+use super::{DAY_MS, Moment};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
