@@ -114,7 +114,8 @@ struct Source {
 pub async fn run(client: &Client, LogsArgs { task, options }: LogsArgs) -> Result<u8> {
     let apps = super::names::resolve(client, &task).await.unwrap_or_default();
     // Scripts rely on getting only the current tasks, byte for byte.
-    let includes_history = !apps.is_empty() && (stdout().is_terminal() || options.since.is_some());
+    let includes_history =
+        !task.contains(".instance-") && (stdout().is_terminal() || options.since.is_some());
     let names =
         if apps.is_empty() { vec![task] } else { apps.into_iter().map(|app| app.id).collect() };
     if includes_history || options.needs_search() {
@@ -135,7 +136,12 @@ pub async fn print_history(client: &Client, names: &[String], args: LogOptions) 
                 .map(|()| 0)
         }
         // The node has no master, or one of an earlier version.
-        Err(_) if !args.needs_search() => print_current(client, names, args).await,
+        Err(error) if !args.needs_search() => {
+            if error.status() == Some(http::StatusCode::SERVICE_UNAVAILABLE) {
+                crate::output::note!("no leader is available, so only current tasks are shown");
+            }
+            print_current(client, names, args).await
+        }
         Err(error) => Err(error).context("cannot search the logs"),
     }
 }
