@@ -92,7 +92,7 @@ impl Workload {
             spec.and_then(|spec| spec.process().as_ref()?.capabilities().clone())
         {
             let granted = sets.bounding().clone();
-            sets.set_bounding(None).set_effective(granted.clone()).set_permitted(granted);
+            sets.set_effective(granted.clone()).set_permitted(granted);
             drop_privileges(&sets, &*SyscallType::default().create_syscall())
                 .map_err(std::io::Error::other)?;
         }
