@@ -43,7 +43,7 @@ prepare() {
 }
 
 prepare_full_tier() {
-    prepare test-full "" python dcos shpkpr chronos etcd openapi page npm compose mesos docker-py docker-cli traefik seaweedfs restic
+    prepare test-full "" python dcos shpkpr chronos etcd openapi page npm compose mesos docker-py docker-cli traefik seaweedfs restic ntfy
     tests/bench/install-docker.sh target/conformance/docker || true
 }
 

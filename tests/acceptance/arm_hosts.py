@@ -62,7 +62,9 @@ def run_after_2038(work: pathlib.Path) -> None:
     for command in ("logs web --timestamps --since 1h", "--json events web --since 1h"):
         assert "2040-06-01" in vm.ssh(f"bramble {command}"), command
     vm.ssh("bramble backup create --all /root/saved --unencrypted --live")
-    vm.ssh("bramble ca > ca.pem && curl -fsS --cacert ca.pem https://127.0.0.1:8080/ping")
     workload.check_doctor(client)
+    vm.ssh(f"bramble user create {workload.USER} admin", stdin=workload.PASSWORD)
+    https = "bramble ca > ca.pem && curl -fsS --cacert ca.pem https://127.0.0.1:8080/ping"
+    until("HTTPS", lambda: vm.try_ssh(https), lambda done: done.returncode == 0)
     step("in 2040, a container runs, and logs, events, a backup and HTTPS work")
     vm.cut_power()

@@ -9,7 +9,7 @@ import release
 import workload
 from lan import ROUTER, SERVERS, Lan
 from nodes import Node, flash, x86
-from steps import fetch, step, until
+from steps import attempt, fetch, step, until
 
 UNSET, FUTURE = "1970-01-02T00:00:00", "2040-06-01T12:00:00"
 TOLERANCE_SECONDS = 60
@@ -25,7 +25,8 @@ def run(work: pathlib.Path) -> None:
     client = workload.Client(release.bramble(), "--url", node.vm.url)
     job = {"command": "date +%Y", "schedule": "* * * * *", "mem": 16}
     assert fetch(f"{node.vm.url}/v1/bramble/jobs/tick", "-X", "PUT", "--json", json.dumps(job))
-    client.deploy({"id": "web", "cmd": "exec sleep 100000", "cpus": 0.1, "mem": 16})
+    client.deploy({"id": "web", "cmd": "exec sleep 100000", "cpus": 0.1, "mem": 16,
+                   "labels": {"HAPROXY_0_VHOST": workload.HOST_NAME}})
     until("the alert", lambda: client.attempt("doctor").stdout, lambda text: "clock is not set" in text)
     step("without a clock, an app runs and doctor reports the clock")
     synchronize(lan, node, client)
@@ -53,5 +54,6 @@ def synchronize(lan: Lan, node: Node, client: workload.Client) -> None:
     until("a scheduled run", lambda: client.json("job", "inspect", "tick")["successes"] > before)
     ca = lan.work / "cluster.pem"
     ca.write_text(client("ca"))
-    until("HTTPS", lambda: fetch(f"https://{node.address}:8080/ping", "--cacert", ca))
-    step("after NTP, the date is right, the job runs and the API's certificate is valid")
+    curl = ("curl", "--cacert", ca, "--connect-to", f"::{node.address}:", f"https://{workload.HOST_NAME}/")
+    until("HTTPS", lambda: attempt(*curl), lambda done: done.returncode == 0)
+    step("after NTP, the date is right, the job runs and the app's certificate is valid")

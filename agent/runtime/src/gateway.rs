@@ -533,6 +533,8 @@ mod tests {
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime");
         let update = |number| ServiceUpdate { number, ..ServiceUpdate::default() };
+        let certificate = bramble_protocol::secret::Secret::new(b"PEM".to_vec());
+        gateway.certificates.send_replace(BTreeMap::from([("a.lan".into(), certificate)]));
         let saver = gateway.clone();
         runtime.spawn(async move {
             let change = async { saver.update_services(update(5)) };

@@ -92,6 +92,8 @@ fn a_browser_shows_what_happened_during_the_night() {
     let browser = Client::browser();
     let mut cluster = Cluster::form(1, 1);
     let node = cluster.lab.node(0);
+    // The repository listens on the loopback address of the master.
+    node.succeeds(&["node", "drain", "agent1"]);
     let server = ResticServer::start(node, &node.root().join("server"));
     schedule(node, ResticServer::URL, "--live");
     let app = serde_json::json!({"id": "web", "cpus": 0.1, "mem": 16, "labels": {"HAPROXY_0_VHOST": "shop.test"},

@@ -17,7 +17,7 @@ macro_rules! faults {
 }
 
 const YEAR_S: i64 = 31_556_952;
-const RUNS: Step = Until("bramble exec web true");
+const RUNS: Step = Until("bramble exec web echo");
 const ON_AGENT: Step = App("web", r#""constraints": [["hostname", "IS", "agent1"]]"#);
 const WITH_VOLUME: Step = App(
     "web",
@@ -77,7 +77,7 @@ faults! {
     overheating: [Sh("echo 85000 > sys/class/thermal/zone0/temp"), Alert("85 degrees"),
         Advice("improve cooling"), Sh("echo 50000 > sys/class/thermal/zone0/temp")];
     undervoltage: [Sh("cd sys/devices/*/*/*; echo 1 > get_throttled"), Alert("undervoltage"),
-        Advice("stronger power supply"), Sh("cd sys/devices/*/*/*; echo 0 > get_throttled")];
+        Advice("stronger power supply"), Stopped("cd sys/devices/*/*/*; echo 0 > get_throttled")];
     worn_card: [Sh("echo 0x09 > sys/block/mmcblk0/device/life_time"), Alert("90% of its lifetime"),
         Advice("replace the SD card"), Stopped("echo 0x01 > sys/block/mmcblk0/device/life_time")];
     clock_in_the_past: [Call(|cluster| set_clock(cluster, -79 * 3600)), Call(|cluster| set_clock(cluster, 0)), CURRENT_DATE];
@@ -124,7 +124,7 @@ faults! {
         Advice("bramble why web"), Sh("bramble why web | grep -i mem"), App("web", ""), RUNS];
     missing_secret: [Sh("echo x | bramble secret put key -"),
         App("web", r#""instances": 0, "env": {"KEY": {"secret": "s"}}, "secrets": {"s": {"source": "key"}}"#),
-        Sh("bramble secret rm key --force; bramble scale web 1 --force"), Alert("missing secret"), Advice("bramble why web"),
+        Sh("bramble secret rm key --force; bramble scale web=1"), Alert("missing secret"), Advice("bramble why web"),
         Sh("bramble why web | grep 'bramble secret'; echo x | bramble secret put key -"), RUNS];
     forgotten_canary: [App("web", r#""instances": 2"#), Call(|cluster| drop(cluster.lab.node(0).running("web", 2))),
         App("web", r#""instances": 2, "cmd": "exec sleep 2000", "labels": {"BRAMBLE_CANARY": "1"}"#),

@@ -183,7 +183,7 @@ fn core_is_pure() {
 #[test]
 fn the_wall_clock_has_one_reader_in_the_master() {
     let in_scope =
-        |path: &str| path.starts_with("master/") && path != "master/control/src/clock.rs";
+        |path: &str| path.starts_with("master/") && path != "master/control/src/clock/wall.rs";
     offending("use the store's clock instead of SystemTime", uses(&["SystemTime::"], in_scope));
 }
 

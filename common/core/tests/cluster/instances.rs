@@ -164,7 +164,7 @@ fn a_status_is_applied_once_and_never_regresses() {
     assert_eq!(report(status(3, Running, Some(true))), (1, Some((Running, Some(true), 3))));
     assert_eq!(report(status(2, Failed, None)), (0, Some((Running, Some(true), 3))));
     assert_eq!(report(status(4, Starting, None)), (1, Some((Running, None, 4))));
-    assert_eq!(report(status(5, Failed, None)), (1, None));
+    assert_eq!(report(status(5, Failed, None)), (2, None), "the update and the exit");
     // The exit is committed, so later reports belong to no task.
     assert_eq!(report(status(6, Running, None)), (0, None));
     let instance = only_instance(&cluster, "/a");

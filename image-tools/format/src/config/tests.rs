@@ -143,8 +143,8 @@ fn every_mistake_is_reported_and_the_rest_applies() {
         ),
         ("[network]\ndns = 8", "network.dns is 8; use a list of strings: [\"..\", \"..\"]"),
         (
-            "[network]\nip = \"1\"",
-            "unknown key network.ip; valid keys: interface, address, gateway, dns, ntp",
+            "[network]\nipv4 = \"1\"",
+            "unknown key network.ipv4; valid keys: interface, address, gateway, dns, ntp",
         ),
         (
             "[ssh]\nkeys = [\"AAAA\"]",

@@ -67,7 +67,7 @@ pub fn restart(cluster: &mut Cluster, change: impl FnOnce(&mut Node)) {
     cluster.lab.node_mut(0).stop(Signal::SIGTERM);
     change(cluster.lab.node_mut(0));
     cluster.lab.start([0]);
-    eventually("a response", || cluster.try_get(0, "/v1/bramble/status"));
+    eventually("a response", || cluster.lab.node(0).try_api("GET", "/v1/bramble/status", None));
 }
 
 pub fn run(steps: &[Step]) {

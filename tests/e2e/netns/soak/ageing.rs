@@ -84,8 +84,8 @@ fn run_round(node: &Node, round: usize) {
     succeed(compose(node, &directory, &["-p", &name, "up", "-d", "--wait"]));
     node.api("GET", "/metrics/prometheus", None).expect(200);
     node.succeeds(&["rm", "--group", &name, "--volumes", "--wait"]);
-    node.succeeds(&["job", "run", "tick", "--wait"]);
-    node.succeeds(&["run", "app", "true"]);
+    node.succeeds(&["job", "run", "tick"]);
+    node.succeeds(&["run", "app", "echo"]);
     node.shell("old", "true");
     drop_streams(node);
     let mut login = node.inside("curl");
