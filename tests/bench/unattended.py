@@ -1,7 +1,6 @@
 """What a node costs when it is left alone: growth, idle disk writes, the journal and old logs."""
 
 import contextlib
-import json
 import os
 import pathlib
 import signal
@@ -153,10 +152,9 @@ def journal(node: Node, rows: Rows, _quick: bool) -> None:
 def old_logs(node: Node, rows: Rows, quick: bool) -> None:
     earlier, times = 50 if quick else 1000, []
     for name, last in (("new", 1), ("old", earlier + 1)):
-        command = f"seq 200; case $MESOS_TASK_ID in *.{last}) exec sleep 100000;; esac; exit 1"
+        command = f"seq 200; case $MESOS_TASK_ID in *.{last}) echo up; exec sleep 10000;; esac; exit 1"
         node.must("POST", "/v2/apps", {**SMALL, "id": name, "cmd": command, "backoffSeconds": 0})
-        wait_until(lambda end=f'.{last}"': end in json.dumps(
-            [task["id"] for task in node.must("GET", "/v2/tasks?status=running")["tasks"]]))
+        wait_until(lambda app=name: node.verb_output("logs", app).endswith("up"))
         # With `--since`, piped output covers earlier tasks too.
         times.append(median_seconds(node, "logs", name, "--tail", "100", "--since", "1d"))
     rows.append((f"logs --tail 100 after {earlier} tasks, median",

@@ -1,10 +1,13 @@
 //! Detects resources that a node leaks.
 
 use crate::scenarios::volumes::sh;
-use bramble_tests::{Node, succeed};
+use bramble_tests::{Node, processes_with_argument, succeed};
 use serde_cbor::Value;
 use std::collections::BTreeMap;
 use std::fs;
+
+/// A small heap grows in steps that exceed a fifth of its size.
+const ALLOCATOR_SLACK_KIB: usize = 4096;
 
 /// The size of each resource, by its name. Names of sizes that vary slightly end with `KiB`.
 #[derive(Debug)]
@@ -26,9 +29,10 @@ impl Usage {
     /// Also measures what only a node with a constant set of tasks keeps constant.
     pub fn of_steady(node: &Node) -> Self {
         let mut usage = Self::of(node);
-        let processes = node.leftovers().processes;
+        let helpers = ["executor", "gateway", "exec-in"].map(processes_with_argument).concat();
+let processes = [node.leftovers().processes, helpers].concat();
         usage.set("processes", processes.len());
-        usage.add_processes("task", &processes);
+        usage.add_processes("other", &processes);
         usage.set("links and routes", lines(node, "ip -o link; ip route show table all; ip rule"));
         usage.set(
             "metric series",
@@ -110,7 +114,8 @@ pub fn assert_none(samples: &[Usage]) {
         let size = |usage: &Usage| usage.0.get(name).copied().unwrap_or(0);
         let (before, after) = (early.iter().map(size).max()?, late.iter().map(size).min()?);
         let percent = if name.ends_with("KiB") { 120 } else { 100 };
-        (after * 100 > before * percent).then(|| format!("{name} grew from {before} to {after}"))
+        let slack = if name.contains("memory") { ALLOCATOR_SLACK_KIB } else { 0 };
+(after * 100 > before * percent && after > before + slack).then(|| format!("{name} grew from {before} to {after}"))
     });
     assert_eq!(Vec::from_iter(grown), [""; 0]);
 }
