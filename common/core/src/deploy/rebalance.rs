@@ -51,7 +51,7 @@ pub fn rebalance(state: &State, now: Time) -> Option<Command> {
     if targets.is_empty() {
         return None;
     }
-    let view = ClusterView::of(state, targets, CapacityPlan::unless_busy(state)?);
+    let view = ClusterView::of(state, targets, CapacityPlan::unless_busy(state)?, now);
     let task_id = view.task_to_spread().or_else(|| view.task_to_offload())?;
     Some(Command::Rebalance { task_id })
 }
@@ -98,6 +98,7 @@ struct ClusterView<'a> {
     loads: BTreeMap<&'a AgentId, u64>,
     totals: BTreeMap<&'a AgentId, Resources>,
     plan: CapacityPlan<'a>,
+    now: Time,
 }
 
 /// An app with no change in progress.
@@ -116,7 +117,12 @@ impl SettledApp<'_> {
 }
 
 impl<'a> ClusterView<'a> {
-    fn of(state: &'a State, targets: BTreeSet<&'a AgentId>, plan: CapacityPlan<'a>) -> Self {
+    fn of(
+        state: &'a State,
+        targets: BTreeSet<&'a AgentId>,
+        plan: CapacityPlan<'a>,
+        now: Time,
+    ) -> Self {
         let schedulable =
             state.agents.values().filter(|a| a.reachable && !state.is_draining(&a.id));
         let totals: BTreeMap<&AgentId, Resources> = schedulable.map(|a| (&a.id, a.total)).collect();
@@ -144,7 +150,7 @@ impl<'a> ClusterView<'a> {
             .filter(|id| !affinities.ties(id))
             .filter_map(|id| settled(state, InstanceSets::of(state, id)))
             .collect();
-        ClusterView { targets, apps, loads, totals, plan }
+        ClusterView { targets, apps, loads, totals, plan, now }
     }
 
     /// Finds a task whose app has at least two more tasks on its current agent than on the
@@ -166,7 +172,7 @@ impl<'a> ClusterView<'a> {
         uneven.sort_by_key(|(gap, app, from)| (Reverse(*gap), &app.app.id, *from));
         uneven.into_iter().take(CANDIDATES_MAX).find_map(|(_, app, from)| {
             let (instance, task) = app.instances.iter().find(|(_, task)| task.agent_id == *from)?;
-            let to = self.plan.destination_of(app.app, instance)?;
+            let to = self.plan.destination_of(app.app, instance, self.now)?;
             let improves_spread =
                 self.targets.contains(&to) && app.on(from) >= app.on(&to) + SPREAD_GAP;
             improves_spread.then(|| task.id.clone())
@@ -211,7 +217,7 @@ impl<'a> ClusterView<'a> {
     }
 
     fn relieves(&self, app: &SettledApp<'a>, instance: &Instance, task: &Task) -> bool {
-        let Some(to) = self.plan.destination_of(app.app, instance) else { return false };
+        let Some(to) = self.plan.destination_of(app.app, instance, self.now) else { return false };
         let from = &task.agent_id;
         let (Some(before), Some(target_load)) = (self.loads.get(from), self.loads.get(&to)) else {
             return false;

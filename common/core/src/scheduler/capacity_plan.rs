@@ -113,10 +113,11 @@ impl<'a> CapacityPlan<'a> {
 
     /// Returns where the scheduler would place a task that has to leave its agent. Reserves
     /// nothing.
-    pub fn destination_of(&self, app: &'a App, migrating: &Instance) -> Option<AgentId> {
+    pub fn destination_of(&self, app: &'a App, migrating: &Instance, now: Time) -> Option<AgentId> {
         let mut demand = extra_demand(self.state, app, Some(&migrating.id));
         let from = migrating.task.as_ref()?.agent_id.clone();
         demand.ineligible.insert(from, Ineligibility::Leaving);
+        demand.avoided = self.state.apps.get(&app.id)?.avoided(now);
         let demands = [demand];
         let offers = self.offers_for(&demands);
         let placement = place(&offers, &demands, &Policy::default());

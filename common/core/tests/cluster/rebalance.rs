@@ -250,3 +250,13 @@ proptest! {
         prop_assert!(moves <= 4 * tasks, "{moves} moves of {tasks} tasks");
     }
 }
+
+#[test]
+fn no_task_moves_toward_an_agent_that_placement_avoids() {
+    let mut cluster = after_reconnect(&["n1", "n2", "n3"], &[app("/a", 3)]);
+    cluster.clock += REBALANCE_AFTER_MS;
+    assert!(proposed_move(&cluster).is_some());
+    let record = cluster.state.apps.get_mut(&AppId::new("/a")).unwrap();
+    record.failures.insert(AgentId::new("n3"), Failures { count: 9, last: Time(cluster.clock) });
+    assert_eq!(proposed_move(&cluster), None);
+}

@@ -30,7 +30,7 @@ impl Usage {
     pub fn of_steady(node: &Node) -> Self {
         let mut usage = Self::of(node);
         let helpers = ["executor", "gateway", "exec-in"].map(processes_with_argument).concat();
-let processes = [node.leftovers().processes, helpers].concat();
+        let processes = [node.leftovers().processes, helpers].concat();
         usage.set("processes", processes.len());
         usage.add_processes("other", &processes);
         usage.set("links and routes", lines(node, "ip -o link; ip route show table all; ip rule"));
@@ -115,7 +115,8 @@ pub fn assert_none(samples: &[Usage]) {
         let (before, after) = (early.iter().map(size).max()?, late.iter().map(size).min()?);
         let percent = if name.ends_with("KiB") { 120 } else { 100 };
         let slack = if name.contains("memory") { ALLOCATOR_SLACK_KIB } else { 0 };
-(after * 100 > before * percent && after > before + slack).then(|| format!("{name} grew from {before} to {after}"))
+        (after * 100 > before * percent && after > before + slack)
+            .then(|| format!("{name} grew from {before} to {after}"))
     });
     assert_eq!(Vec::from_iter(grown), [""; 0]);
 }
