@@ -140,7 +140,7 @@ impl Master {
         bootstrap_cluster(&config, &store, &consensus).await?;
 
         let journal = Arc::new(Journal::open(&config.data_dir, &local_id, store.clock().clone()));
-        journal.record(Record::new(Activity::NodeStarted(config.start)).on(&config.name));
+        journal.record_start(Record::new(Activity::NodeStarted(config.start)).on(&config.name));
         let stop = CancellationToken::new();
         let leadership = consensus.leadership();
         let directory = config.links.directory().clone();

@@ -106,6 +106,11 @@ pub enum Activity {
     DrainStarted,
     DrainEnded,
     LeaderElected,
+    /// The date has jumped on a master, which has misdated its entries from the cluster time `wrong_since` on.
+    DateChanged {
+        from: Time,
+        wrong_since: Option<Time>,
+    },
     BackupFinished,
     BackupFailed {
         error: String,
@@ -129,6 +134,9 @@ pub enum Activity {
         task: TaskId,
         code: Option<i32>,
         reason: Option<ExitReason>,
+        /// The error if the task could not start, and so has no log.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        cause: Option<String>,
     },
     TaskHealthy,
     TaskUnhealthy,
@@ -137,6 +145,9 @@ pub enum Activity {
         duration_ms: u64,
         code: Option<i32>,
         reason: Option<ExitReason>,
+        /// The error if the task could not start, and so has no log.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        cause: Option<String>,
     },
     Deployed,
     RolledBack,
@@ -166,6 +177,7 @@ impl Activity {
             }
             Self::TaskExited { .. } => Severity::Error,
             Self::AlertRaised { .. }
+            | Self::DateChanged { .. }
             | Self::TaskUnhealthy
             | Self::RunEnded { outcome: Outcome::Unknown, .. } => Severity::Warning,
             _ if self.is_refusal() => Severity::Warning,

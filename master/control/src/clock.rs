@@ -109,6 +109,16 @@ impl ClusterClock {
         }
     }
 
+    /// Like [`Self::now`], but without the wall clock as an estimate before the first leader.
+    pub(crate) fn known_time(&self) -> Time {
+        self.inner.lock().time.now()
+    }
+
+    /// Returns whether no leader has been seen since the start.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.inner.lock().role == Role::Starting
+    }
+
     /// Returns the date. Followers take it from the leader, which hears from all masters.
     pub fn date(&self) -> Time {
         let of_leader = self.inner.lock().leader_date.and_then(RunningTime::if_recent);

@@ -132,6 +132,10 @@ fn actor(t: Language, record: &Record) -> String {
 
 fn predicate(t: Language, record: &Record) -> String {
     let node = record.node.as_deref().unwrap_or_default();
+    let with_cause = |label: String, cause: &Option<String>| match cause {
+        Some(cause) => format!("{label}: {cause}"),
+        None => label,
+    };
     match &record.activity {
         Activity::NodeStarted(NodeStart { cause, version }) => match cause {
             StartCause::Start => t.event_started(version),
@@ -146,6 +150,7 @@ fn predicate(t: Language, record: &Record) -> String {
         Activity::DrainStarted => t.event_draining().into(),
         Activity::DrainEnded => t.event_undrained().into(),
         Activity::LeaderElected => t.event_elected().into(),
+        Activity::DateChanged { from, .. } => t.event_date_changed(from.to_timestamp()),
         Activity::BackupFinished => t.event_completed().into(),
         Activity::BackupFailed { error } => t.event_run_failed(error),
         Activity::AlertRaised { key, what } => t.event_alert_raised(&key.kind, what),
@@ -156,14 +161,16 @@ fn predicate(t: Language, record: &Record) -> String {
         exit @ Activity::TaskExited { .. } if exit.severity() == Severity::Info => {
             t.event_exited(node)
         }
-        Activity::TaskExited { code, reason, .. } => {
-            t.event_exit(node, reasons::exit_label(t, *reason, *code))
+        Activity::TaskExited { code, reason, cause, .. } => {
+            t.event_exit(node, with_cause(reasons::exit_label(t, *reason, *code), cause))
         }
         Activity::TaskHealthy => t.event_healthy(node),
         Activity::TaskUnhealthy => t.event_unhealthy(node),
-        Activity::RunEnded { outcome, duration_ms, code, reason } => match outcome {
+        Activity::RunEnded { outcome, duration_ms, code, reason, cause } => match outcome {
             Outcome::Succeeded => t.event_run_succeeded(t.duration(*duration_ms)),
-            Outcome::Failed => t.event_run_failed(reasons::exit_label(t, *reason, *code)),
+            Outcome::Failed => {
+                t.event_run_failed(with_cause(reasons::exit_label(t, *reason, *code), cause))
+            }
             Outcome::Killed => t.event_run_stopped().into(),
             Outcome::Unknown | Outcome::Unreported => t.event_run_unknown().into(),
         },

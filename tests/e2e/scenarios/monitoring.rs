@@ -75,6 +75,9 @@ fn notifications_have_formats_recoveries_heartbeats_and_an_alert_of_their_own() 
         node.succeeds(&["events", "broken", "--since", "1h"])
             .contains("recovered from the alert job-failed")
     );
+    node.stop(nix::sys::signal::Signal::SIGKILL);
+    node.up();
+    receive("restarted after an unexpected exit");
 }
 
 #[e2e]

@@ -3,7 +3,7 @@
 use super::Journal;
 use crate::store::{Published, Store};
 use bramble_core::event::Event;
-use bramble_core::model::{AppId, BACKUP_JOB, RollbackReason, State, Trigger};
+use bramble_core::model::{AppId, BACKUP_JOB, ExitReason, RollbackReason, State, Trigger};
 use bramble_protocol::journal::{Activity, Record};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
@@ -67,6 +67,7 @@ fn record_of(state: &State, event: &Event) -> Option<Record> {
                 task: exit.task_id.clone(),
                 code: exit.exit_code,
                 reason: exit.reason,
+                cause: cause(exit.reason, &exit.message),
             };
             Record::of(app_id, activity).on(&exit.host)
         }
@@ -87,10 +88,16 @@ fn record_of(state: &State, event: &Event) -> Option<Record> {
                 duration_ms,
                 code: run.exit_code,
                 reason: run.reason,
+                cause: cause(run.reason, &run.message),
             };
             let node = run.last.as_ref().map(|(.., host)| host.clone());
             Record { node, ..Record::of(&job.path(), activity) }
         }
         _ => return None,
     })
+}
+
+fn cause(reason: Option<ExitReason>, message: &str) -> Option<String> {
+    matches!(reason?, ExitReason::ImagePullFailed | ExitReason::StartFailed | ExitReason::Rejected)
+        .then(|| message.into())
 }

@@ -67,8 +67,8 @@ impl<'a> Line<'a> {
         Some(JournalEntry { date: self.at.date, count: self.count.parse().ok()?, record })
     }
 
-    /// A quick test that may have false positives.
-    pub fn may_be_alert(&self) -> bool {
-        self.json.contains("\"alert-")
+    /// Parses the record only if a quick test, which may have false positives, finds this part of its kind.
+    pub fn record_of_kind(&self, kind: &str) -> Option<Record> {
+        Some(self.json.contains(kind).then(|| self.entry())??.record)
     }
 }

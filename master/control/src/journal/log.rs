@@ -88,7 +88,6 @@ pub(super) struct Segment {
     bytes: usize,
     pub cursor: Cursor,
     pub latest_time: Time,
-    pub latest_date: Time,
 }
 
 impl Segment {
@@ -112,7 +111,6 @@ impl Segment {
     fn summarize(&mut self, line: &Line<'_>) {
         self.cursor.advance(line);
         self.latest_time = self.latest_time.max(line.at.cluster_time);
-        self.latest_date = self.latest_date.max(line.at.date);
     }
 
     /// Appends lines durably, over whatever an interrupted write has left.

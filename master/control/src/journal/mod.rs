@@ -2,6 +2,7 @@
 //! `docs/internals/journal.md` has the design.
 
 mod changes;
+mod dates;
 mod exchange;
 mod line;
 mod log;
@@ -13,8 +14,9 @@ mod tests;
 pub use exchange::JournalDelta;
 
 use crate::clock::ClusterClock;
-use bramble_core::model::NodeId;
-use bramble_protocol::journal::{Activity, AlertKey, JournalEntry, Record};
+use bramble_core::model::{Moment, NodeId, Time};
+use bramble_protocol::journal::{Activity, AlertKey, Record, Severity};
+use dates::{Corrections, Uptime};
 use line::Line;
 use log::{Class, Log};
 use parking_lot::Mutex;
@@ -33,6 +35,8 @@ pub const SYNC_INTERVAL: Duration = Duration::from_secs(2);
 const ORIGIN_CHARS: usize = 8;
 /// Longer messages and request lines are cut off at this many characters.
 const TEXT_CHARS_MAX: usize = 1000;
+/// The number of unclean starts that wait for the notifier.
+const UNCLEAN_STARTS_MAX: usize = 64;
 
 pub struct Journal {
     origin: String,
@@ -47,13 +51,31 @@ struct Contents {
     repeats: Repeats,
     open_alerts: BTreeMap<AlertKey, Record>,
     write_error: Option<String>,
+    /// The cluster time of this master's last entry, or of the last saved one.
+    latest: Time,
+    uptime: Option<Uptime>,
+    corrections: Corrections,
+    unclean_starts: Vec<Record>,
 }
 
 impl Contents {
     fn push(&mut self, class: Class, text: &str) {
         for line in Line::all(text).filter(|line| self.logs[class as usize].push(line)) {
             track_alert(&mut self.open_alerts, &line);
+            self.corrections.track(&line);
+            if class == Class::Cluster
+                && line.severity == Severity::Error
+                && self.unclean_starts.len() < UNCLEAN_STARTS_MAX
+            {
+                self.unclean_starts.extend(line.record_of_kind("node-started"));
+            }
         }
+    }
+
+    /// Keeps entries in order after a restart, which takes cluster time back to the last entry of the Raft log.
+    fn stamp(&mut self, cluster_time: Time, date: Time) -> Moment {
+        self.latest = cluster_time.max(self.latest.plus_ms(1));
+        Moment { cluster_time: self.latest, date }
     }
 
     fn store(&mut self, origin: &str, Tally { at, count, record }: Tally) {
@@ -69,10 +91,7 @@ impl Contents {
 }
 
 fn track_alert(open: &mut BTreeMap<AlertKey, Record>, line: &Line<'_>) {
-    let Some(JournalEntry { record, .. }) = line.may_be_alert().then(|| line.entry()).flatten()
-    else {
-        return;
-    };
+    let Some(record) = line.record_of_kind("\"alert-") else { return };
     match &record.activity {
         Activity::AlertRaised { key, .. } => drop(open.insert(key.clone(), record)),
         Activity::AlertEnded { key } => drop(open.remove(key)),
@@ -84,9 +103,15 @@ impl Journal {
     /// Reads the journal of a data directory. Damaged lines are skipped. Blocks.
     pub fn open(data_dir: &Path, own_id: &NodeId, clock: Arc<ClusterClock>) -> Self {
         let root = data_dir.join("master/journal");
-        let mut open_alerts = BTreeMap::new();
-        let logs = Class::ALL
-            .map(|class| Log::open(&root, class, |line| track_alert(&mut open_alerts, line)));
+        let (mut open_alerts, mut corrections, mut latest) =
+            (BTreeMap::new(), Corrections::default(), Time(0));
+        let logs = Class::ALL.map(|class| {
+            Log::open(&root, class, |line| {
+                track_alert(&mut open_alerts, line);
+                corrections.track(line);
+                latest = latest.max(line.at.cluster_time);
+            })
+        });
         Self {
             origin: own_id.as_str().chars().take(ORIGIN_CHARS).collect(),
             clock,
@@ -95,22 +120,53 @@ impl Journal {
                 repeats: Repeats::default(),
                 open_alerts,
                 write_error: None,
+                latest,
+                uptime: None,
+                corrections,
+                unclean_starts: Vec::new(),
             }),
             changed: watch::Sender::default(),
         }
+    }
+
+    /// Adds the record of this master's start, and from then on records each step of the date.
+    pub fn record_start(&self, record: Record) {
+        let mut contents = self.contents.lock();
+        contents.uptime = Some(Uptime::new(record, contents.latest.plus_ms(1)));
+    }
+
+    /// Stores the start or a step of the date if one is due, and returns the date.
+    fn follow_date(&self, contents: &mut Contents, may_wait: bool) -> Time {
+        let date = self.clock.date();
+        if let Some((record, date)) =
+            contents.uptime.as_mut().and_then(|uptime| uptime.take_due(date, may_wait))
+        {
+            let at = contents.stamp(self.clock.known_time(), date);
+            contents.store(&self.origin, Tally { at, count: 1, record });
+            self.changed.send_replace(());
+        }
+        date
+    }
+
+    /// Returns the starts after a power cut or a crash that have been added since the last call.
+    pub fn take_unclean_starts(&self) -> Vec<Record> {
+        std::mem::take(&mut self.contents.lock().unclean_starts)
     }
 
     /// Adds a record without waiting for the disk.
     pub fn record(&self, mut record: Record) {
         if let Activity::BackupFailed { error: text }
         | Activity::AlertRaised { what: text, .. }
+        | Activity::TaskExited { cause: Some(text), .. }
+        | Activity::RunEnded { cause: Some(text), .. }
         | Activity::Request { line: text, .. } = &mut record.activity
         {
             *text = text.chars().take(TEXT_CHARS_MAX).collect();
         }
         record.path.take_if(|path| path.as_str().len() > TEXT_CHARS_MAX && record.actor.is_some());
-        let at = self.clock.moment();
         let mut contents = self.contents.lock();
+        let date = self.follow_date(&mut contents, false);
+        let at = contents.stamp(self.clock.known_time(), date);
         if let Some(record) = contents.repeats.admit(record, at) {
             contents.store(&self.origin, Tally { at, count: 1, record });
             self.changed.send_replace(());
@@ -148,6 +204,7 @@ impl Journal {
     /// Returns whether there is anything to save.
     fn store_tallies(&self, stores_all: bool) -> bool {
         let mut contents = self.contents.lock();
+        self.follow_date(&mut contents, self.clock.is_starting() && !stores_all);
         let due = contents.repeats.take_due(stores_all);
         due.into_iter().for_each(|tally| contents.store(&self.origin, tally));
         contents.logs.iter().any(|log| !log.unsaved.is_empty())

@@ -1,6 +1,7 @@
 //! Finds the latest entries that match a filter and that a user may read.
 
 use super::Journal;
+use super::dates::Corrections;
 use super::line::Line;
 use super::log::Class;
 use bramble_core::model::{AppId, JobName, Permissions, Role, Time, role_at};
@@ -16,9 +17,13 @@ impl Journal {
         permissions: Option<&Permissions>,
         limit: usize,
     ) -> Vec<JournalEntry> {
-        let (logs, tallies) = {
+        let (logs, corrections, tallies) = {
             let contents = self.contents.lock();
-            (contents.logs.clone(), Vec::from_iter(contents.repeats.tallies().cloned()))
+            (
+                contents.logs.clone(),
+                contents.corrections.clone(),
+                Vec::from_iter(contents.repeats.tallies().cloned()),
+            )
         };
         let name = filter
             .app
@@ -27,6 +32,7 @@ impl Journal {
             .filter(|name| !name.is_empty());
         let mut search = Search {
             filter,
+            corrections,
             paths: name.map(|name| [AppId::new(format!("/{name}")), JobName::new(name).path()]),
             text: filter.text.as_deref().map(str::to_lowercase),
             permissions: permissions
@@ -38,15 +44,13 @@ impl Journal {
         for tally in tallies {
             search.scan(
                 Class::of(&tally.record),
-                &Line::format(tally.at, ("", 0), tally.count, &tally.record),
+                &Line::format(tally.at, (&self.origin, 0), tally.count, &tally.record),
             );
         }
         logs.iter().rev().for_each(|log| search.scan(log.class, &log.unsaved));
         let segments =
             logs.iter().flat_map(|log| log.segments.iter().map(|segment| (log.class, segment)));
-        let mut segments = Vec::from_iter(
-            segments.filter(|(_, segment)| Some(segment.latest_date) >= filter.since),
-        );
+        let mut segments = Vec::from_iter(segments);
         segments.sort_by_key(|(_, segment)| segment.latest_time);
         for (class, segment) in segments.into_iter().rev() {
             if search.has_room_at(segment.latest_time) {
@@ -59,6 +63,7 @@ impl Journal {
 
 struct Search<'a> {
     filter: &'a JournalFilter,
+    corrections: Corrections,
     /// The filter's app as an app or group, and as a job.
     paths: Option<[AppId; 2]>,
     text: Option<String>,
@@ -77,7 +82,8 @@ impl Search<'_> {
     }
 
     fn scan(&mut self, class: Class, text: &str) {
-        for line in Line::all(text).rev() {
+        for mut line in Line::all(text).rev() {
+            line.at.date = self.corrections.date_of(&line);
             let is_selected = self.has_room_at(line.at.cluster_time)
                 && self.passes(&line)
                 && self.may_read(class, &line);

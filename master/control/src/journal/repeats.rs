@@ -39,8 +39,8 @@ fn window(class: Class) -> Duration {
 fn key_of(record: &Record) -> String {
     let mut record = record.clone();
     match &mut record.activity {
-        Activity::TaskExited { task, .. } => *task = TaskId::new(""),
-        Activity::RunEnded { duration_ms, .. } => *duration_ms = 0,
+        Activity::TaskExited { task, cause, .. } => (*task, *cause) = (TaskId::new(""), None),
+        Activity::RunEnded { duration_ms, cause, .. } => (*duration_ms, *cause) = (0, None),
         _ => {}
     }
     serde_json::to_string(&record).unwrap_or_default()

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::clock::WallClock;
-use bramble_core::model::{AppId, GroupId, JobName, Role, TaskId, Time};
-use bramble_protocol::journal::{Actor, JournalFilter, Severity};
+use bramble_core::model::{AppId, GroupId, JobName, Role, TaskId};
+use bramble_protocol::journal::{Actor, JournalEntry, JournalFilter, NodeStart, StartCause};
 use std::fs;
 use tempfile::{TempDir, tempdir};
 
@@ -23,7 +23,8 @@ fn request(line: &str, status: u16) -> Record {
 }
 
 fn exit(app: &str, task: &str) -> Record {
-    let activity = Activity::TaskExited { task: TaskId::new(task), code: Some(1), reason: None };
+    let activity =
+        Activity::TaskExited { task: TaskId::new(task), code: Some(1), reason: None, cause: None };
     Record::of(&AppId::new(app), activity).on("pi-1")
 }
 
@@ -151,5 +152,48 @@ fn queries_apply_filters_and_permissions() {
         let has_token =
             visible.iter().flat_map(|entry| &entry.record.actor).any(|actor| actor.token.is_some());
         assert_eq!((visible.len(), has_token), (count, count == 7), "{group}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_from_before_a_step_of_the_clock_get_the_right_date_on_every_master() {
+    use bramble_core::date::{DAY_MS, EARLIEST_DATE};
+    let right = EARLIEST_DATE.plus_ms(100 * DAY_MS);
+    for wrong in [Time(5), EARLIEST_DATE, right.plus_ms(3000 * DAY_MS)] {
+        let (directories, wall) =
+            ([(); 2].map(|()| tempdir().unwrap()), Arc::new(Mutex::new(wrong)));
+        let earlier = open(&directories[0], "a");
+        earlier.record(exit("/earlier", "t"));
+        earlier.save().unwrap();
+        let shared = wall.clone();
+        let clock = ClusterClock::new(WallClock::new(move || *shared.lock()), Time(0));
+        let journal = Journal::open(directories[0].path(), &NodeId::new("a"), clock.into());
+        let start = Record::new(Activity::NodeStarted(NodeStart {
+            cause: StartCause::PowerLoss,
+            version: "1".into(),
+        }));
+        journal.record_start(start.clone());
+        journal.record(exit("/before", "t"));
+        tokio::time::advance(Duration::from_secs(30)).await;
+        *wall.lock() = right.plus_ms(30_000);
+        journal.record(exit("/after", "t"));
+        let other = open(&directories[1], "b");
+        exchange(&journal, &other);
+        assert_eq!(other.take_unclean_starts(), [start]);
+        for journal in [journal, other, open(&directories[0], "a")] {
+            let dates = Vec::from_iter(entries(&journal).iter().map(|entry| entry.date));
+            assert_eq!(
+                dates,
+                [
+                    right.plus_ms(30_000),
+                    right.plus_ms(30_000),
+                    right,
+                    right,
+                    entries(&earlier)[0].date
+                ]
+            );
+            let filter = JournalFilter { since: Some(right), until: Some(right), ..<_>::default() };
+            assert_eq!(journal.query(&filter, None, 9).len(), 2);
+        }
     }
 }

@@ -14,21 +14,22 @@ use tokio::time::Instant;
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Alertmanager resolves an alert that is not repeated within five minutes.
 const ALERTMANAGER_INTERVAL: Duration = Duration::from_secs(60);
-/// The number of recoveries that wait for an unreachable webhook.
-const RECOVERIES_MAX: usize = 200;
+/// The number of recoveries, and of restarts, that wait for an unreachable webhook.
+const BACKLOG_MAX: usize = 200;
 
 #[derive(Default)]
 pub(super) struct Outbox {
     /// When each firing alert was last sent.
     sent_at: BTreeMap<AlertKey, Instant>,
     recoveries: Vec<AlertView>,
+    restarts: Vec<AlertView>,
     retry_at: Option<Instant>,
 }
 
 impl Outbox {
     /// Sends at most one request. The remaining notices follow in the next calls.
     pub async fn deliver(&mut self, notifier: &Notifier, webhook: &Webhook, changes: AlertChanges) {
-        let AlertChanges { mut firing, mut ended } = changes;
+        let AlertChanges { mut firing, mut ended, restarts } = changes;
         let now = Instant::now();
         firing.retain(|alert| alert.kind != AlertKind::WebhookFailed);
         // A receiver of the generic format takes each request for a new problem.
@@ -37,7 +38,10 @@ impl Outbox {
                 && webhook.format != WebhookFormat::Generic
         });
         self.recoveries.extend(ended);
-        self.recoveries.truncate(RECOVERIES_MAX);
+        self.recoveries.truncate(BACKLOG_MAX);
+        self.restarts
+            .extend(restarts.into_iter().filter(|_| webhook.format != WebhookFormat::Generic));
+        self.restarts.truncate(BACKLOG_MAX);
         let keys = firing.iter().map(key_of);
         self.sent_at = keys.filter_map(|key| self.sent_at.remove_entry(&key)).collect();
         let is_outdated = |at: &Instant| {
@@ -51,6 +55,9 @@ impl Outbox {
         if !self.recoveries.is_empty() {
             let count = self.post(notifier, webhook, &self.recoveries.clone(), true).await;
             self.recoveries.drain(..count);
+        } else if !self.restarts.is_empty() {
+            let count = self.post(notifier, webhook, &self.restarts.clone(), false).await;
+            self.restarts.drain(..count);
         } else if !firing.is_empty() {
             let views = Vec::from_iter(firing.iter().cloned().map(AlertView::from));
             let count = self.post(notifier, webhook, &views, false).await;

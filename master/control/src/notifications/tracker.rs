@@ -3,7 +3,7 @@
 use crate::journal::Journal;
 use bramble_core::alerts::{Alert, AlertKind, AlertSubject, WebhookDelay};
 use bramble_core::model::AppId;
-use bramble_protocol::journal::{Activity, AlertKey, Record};
+use bramble_protocol::journal::{Activity, AlertKey, Record, StartCause};
 use bramble_protocol::native::AlertView;
 use bramble_storage::Timer;
 use std::collections::BTreeMap;
@@ -30,6 +30,8 @@ pub struct AlertChanges {
     /// All alerts that have been active for their delay.
     pub firing: Vec<Alert>,
     pub ended: Vec<AlertView>,
+    /// Outages that are already over, and that no master may have been there to report.
+    pub restarts: Vec<AlertView>,
 }
 
 pub fn delay(kind: AlertKind) -> Duration {
@@ -53,6 +55,11 @@ impl AlertTracker {
             .any(|alert| matches!(alert.kind, AlertKind::NoQuorum | AlertKind::NodeRefused));
         let mut open = journal.open_alerts();
         let mut changes = AlertChanges::default();
+        if !hides_others {
+            changes
+                .restarts
+                .extend(journal.take_unclean_starts().into_iter().filter_map(restart_notice));
+        }
         for alert in active {
             let key = key_of(&alert);
             let since = previous.get(&key).copied().unwrap_or(now);
@@ -85,6 +92,17 @@ impl AlertTracker {
         }
         changes
     }
+}
+
+fn restart_notice(record: Record) -> Option<AlertView> {
+    let Activity::NodeStarted(start) = record.activity else { return None };
+    let what = match start.cause {
+        StartCause::PowerLoss => "node has booted after a power cut or a system crash",
+        _ => "bramble has restarted after an unexpected exit",
+    };
+    let subject = record.node?;
+    let remedy = format!("bramble events --node {subject}");
+    Some(AlertView { kind: "unclean-start".into(), subject, what: what.into(), remedy })
 }
 
 fn raise(journal: &Journal, alert: &Alert) -> Record {

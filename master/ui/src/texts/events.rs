@@ -9,6 +9,7 @@ texts! {
     event_booted(version): "booted with bramble {version}.", "bramble {version}(으)로 부팅했습니다.", "已开机，运行 bramble {version}。", "が bramble {version} で起動しました。";
     event_completed: "completed.", "완료되었습니다.", "已完成。", "が完了しました。";
     event_crashed(version): "restarted bramble {version} after it had exited unexpectedly.", "예기치 않은 종료 후 bramble {version}을(를) 다시 시작했습니다.", "在意外退出后重启了 bramble {version}。", "が予期しない終了の後に bramble {version} を再起動しました。";
+    event_date_changed(from): "changed its date, which was {from}.", "날짜를 변경했습니다. 이전 날짜: {from}.", "更改了日期，原为 {from}。", "が日付を変更しました。変更前: {from}。";
     event_deleted(user): "was deleted by {user}.", "{user}이(가) 삭제했습니다.", "由 {user} 删除。", "を {user} が削除しました。";
     event_deployed(user): "was deployed by {user}.", "{user}이(가) 배포했습니다.", "由 {user} 部署。", "を {user} がデプロイしました。";
     event_draining: "started draining.", "드레인을 시작했습니다.", "开始排空。", "のドレインを開始しました。";

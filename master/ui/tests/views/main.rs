@@ -149,8 +149,12 @@ fn resume_restores_the_last_instance_count() {
 #[test]
 fn events_show_their_true_result() {
     let mut sample = Sample::small("rack");
-    let exit =
-        |code| Activity::TaskExited { task: TaskId::new("t"), code: Some(code), reason: None };
+    let exit = |code| Activity::TaskExited {
+        task: TaskId::new("t"),
+        code: Some(code),
+        reason: None,
+        cause: None,
+    };
     let records = [
         Record::of(&AppId::new("/hello"), exit(0)).on("pi-1"),
         Record::of(&AppId::new("/shop/web"), exit(3)).on("pi-1"),
