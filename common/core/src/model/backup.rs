@@ -1,6 +1,6 @@
 //! The settings of full backups, their schedule, and the progress of a restore.
 
-use super::{AgentId, JobName, Schedule, State, Time, Trigger};
+use super::{AgentId, JobName, JobRecord, Outcome, Schedule, State, Time, Trigger};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -148,5 +148,14 @@ impl State {
     pub fn lasting_jobs(&self) -> impl Iterator<Item = &JobName> {
         let jobs = self.jobs.iter().filter(|(_, record)| record.job.trigger != Trigger::Single);
         jobs.map(|(name, _)| name).filter(|name| !name.is_backup())
+    }
+}
+
+impl State {
+    /// Returns the result of a job's last run. The backup job's runs only host restic, so a failed backup overrides them.
+    pub fn last_outcome(&self, record: &JobRecord) -> Option<Outcome> {
+        let has_failed = record.job.name.as_str() == BACKUP_JOB
+            && self.backups.as_ref().is_some_and(|backups| backups.last_failure.is_some());
+        record.runs.back().map(|run| if has_failed { Outcome::Failed } else { run.outcome })
     }
 }

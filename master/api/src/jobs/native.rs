@@ -91,7 +91,7 @@ fn summary(state: &State, record: &JobRecord) -> JobSummary {
         next: record.next.filter(|_| !job.disabled).map(timestamp::format),
         running,
         waiting,
-        last: last.map(|run| run.outcome.as_str().into()),
+        last: state.last_outcome(record).map(|outcome| outcome.as_str().into()),
         last_at: last.map(|run| timestamp::format(run.ended)),
         single: job.trigger == Trigger::Single,
     }

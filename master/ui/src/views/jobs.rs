@@ -104,11 +104,11 @@ pub(super) fn actions(context: &Context<'_>, record: &JobRecord) -> Markup {
 /// Returns the state of the active runs, or else the outcome of the last run.
 pub(super) fn status(context: &Context<'_>, record: &JobRecord) -> (Tone, &'static str) {
     let (t, runs) = (context.t, context.state.runs_of(&record.job.name));
-    match record.runs.back() {
+    match context.state.last_outcome(record) {
         _ if runs.iter().any(|run| run.task.is_some()) => (Tone::Busy, t.running()),
         _ if !runs.is_empty() => (Tone::Busy, t.pending()),
         _ if record.job.disabled => (Tone::Off, t.disabled()),
-        Some(run) => outcome(t, run.outcome),
+        Some(last) => outcome(t, last),
         None => (Tone::Off, t.not_run_yet()),
     }
 }

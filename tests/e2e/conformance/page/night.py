@@ -30,6 +30,8 @@ def main() -> None:
         link(page, "Logs").click()
         expect(page.locator(".log")).to_contain_text(re.compile("index corrupt.*stale lock", re.DOTALL))
 
+        go(page, "Jobs")
+        expect(row(page, "bramble-backup")).to_contain_text("Failed")
         go(page, "Nodes")
         expect(row(page, "agent1")).to_contain_text(re.compile(r"· \d+\.\d+\.\d+"))
         go(page, "Settings")
