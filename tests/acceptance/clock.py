@@ -31,6 +31,7 @@ def run(work: pathlib.Path) -> None:
     step("without a clock, an app runs and doctor reports the clock")
     synchronize(lan, node, client)
 
+    cut_at = int(time.time())
     node.cut_power()
     lan.ntp_enabled = False
     node.command += ["-rtc", f"base={FUTURE}"]
@@ -38,7 +39,7 @@ def run(work: pathlib.Path) -> None:
     assert node.ssh("date +%Y").strip() == FUTURE[:4]
     step("the node has booted with a clock in the future")
     synchronize(lan, node, client)
-    assert "power cut" in client("events", "--node", "n1", "--severity", "error")
+    assert "power cut" in client("events", "--since", str(cut_at), "--until", str(int(time.time())))
     node.cut_power()
 
 

@@ -5,8 +5,10 @@ use crate::access::Peer;
 use crate::call::{RequestContext, Shared};
 use crate::endpoint::RouteMatch;
 use crate::error::ApiError;
+use crate::login::Credentials;
 use crate::transport::reply::Reply;
 use crate::{authorization, dispatch, login, relay};
+use bramble_core::command::Rejection;
 use bramble_core::event::Event;
 use bramble_core::model::AppId;
 use bramble_master::propose::ProposeError;
@@ -79,6 +81,10 @@ impl<'a> AuditGuard<'a> {
         match result {
             // The next leader serves it.
             Err(ApiError::Propose(ProposeError::NotLeader)) => self.actor = None,
+            // `bramble deploy` then updates the existing app.
+            Err(ApiError::Propose(ProposeError::Rejected(Rejection::AppExists(_)))) => {
+                self.actor = None
+            }
             Err(error) if error.status() == StatusCode::FORBIDDEN => {
                 self.actor = Some(actor(self.call))
             }
@@ -125,10 +131,25 @@ pub(crate) fn record_login(call: &RequestContext, user: &str, token: String) {
 }
 
 /// An unknown name is left out, because it may be a password in the wrong field.
-pub(crate) fn record_refused_login(shared: &Shared, peer: Peer, name: Option<&str>) {
+pub(crate) fn record_refused_login(shared: &Shared, peer: Peer, credentials: &Credentials) {
     let Ok(master) = shared.api.master() else { return };
-    let user = name.filter(|name| shared.api.store.read(|state| state.users.contains_key(*name)));
-    let actor = Actor { user: user.map(String::from), token: None, address: address_of(peer) };
+    let hash = credentials.token_hash();
+    let (user, token) = shared.api.store.read(|state| match credentials {
+        Credentials::Password { name, .. } => {
+            (state.users.contains_key(name).then(|| name.clone()), None)
+        }
+        // An expired token is still known.
+        Credentials::Token(_) => state
+            .users
+            .iter()
+            .find_map(|(owner, user)| {
+                let (name, _) =
+                    user.tokens.iter().find(|(_, token)| Some(&token.sha256) == hash.as_ref())?;
+                Some((owner.clone(), name.clone()))
+            })
+            .unzip(),
+    });
+    let actor = Actor { user, token, address: address_of(peer) };
     master.journal.record(Record { actor: Some(actor), ..Record::new(Activity::LoginRefused) });
 }
 

@@ -121,5 +121,6 @@ fn https_and_tokens_follow_the_date_in_both_directions() {
         curl.args((offset_s != 0).then_some("--insecure"));
         curl.arg("https://127.0.0.1:8080/v1/bramble/whoami");
         assert_eq!(bramble_tests::succeed(curl).contains(r#""ann""#), is_valid, "{offset_s}");
+        assert!(is_valid || node.succeeds(&["events", "--user", "ann"]).contains("token ci"));
     }
 }

@@ -15,7 +15,7 @@ pub(super) const TOKEN_PREFIX: &str = "bramble-";
 
 /// The credentials in a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Credentials {
+pub(crate) enum Credentials {
     /// A user name with that user's password or one of their tokens.
     Password {
         name: String,

@@ -26,7 +26,7 @@ use bramble_master::store::Store;
 use bramble_protocol::native::WhoAmI;
 use bramble_protocol::operations::{self as op, Operation};
 use bramble_protocol::secret::Secret;
-use credentials::Credentials;
+pub(crate) use credentials::Credentials;
 use futures_util::future::BoxFuture;
 use http::header::ORIGIN;
 use http::{HeaderMap, Method, Uri};
@@ -277,11 +277,7 @@ async fn verify(
     }
     let login = name.and_then(|name| shared.api.store.read(|state| login(state, &name)));
     if login.is_none() && is_final {
-        let name = match credentials {
-            Credentials::Password { name, .. } => Some(name.as_str()),
-            Credentials::Token(_) => None,
-        };
-        audit::record_refused_login(shared, peer, name);
+        audit::record_refused_login(shared, peer, credentials);
     }
     login.ok_or(ApiError::InvalidCredentials)
 }

@@ -69,6 +69,11 @@ pub(super) async fn begin(
     let name = op.task.as_str();
     let command = op.arg.clone();
     let options = options(op)?;
+    match &options.builtin {
+        Some(Builtin::Pack { path, .. }) => call.audit.mention(&format!("copy from {path}")),
+        Some(Builtin::Unpack { path, .. }) => call.audit.mention(&format!("copy to {path}")),
+        _ => {}
+    }
     if command.is_empty() && options.builtin.is_none() {
         return Err(ApiError::Argument(
             "no command given. Pass it as one or more arg= parameters".into(),
