@@ -102,6 +102,7 @@ fn millis(version: &str) -> u64 {
 #[e2e]
 fn https_and_tokens_follow_the_date_in_both_directions() {
     let mut node = Node::builder().prepare();
+    node.connect("10.97.0.1/24");
     node.set_env(OFFSET, "0");
     node.up();
     let user = r#"{"password": "correct horse", "grant": {"/": "admin"}}"#;
@@ -119,7 +120,7 @@ fn https_and_tokens_follow_the_date_in_both_directions() {
         let mut curl = node.inside("curl");
         curl.args(["-sS", "--oauth2-bearer", &token, "--cacert"]).arg(&ca);
         curl.args((offset_s != 0).then_some("--insecure"));
-        curl.arg("https://127.0.0.1:8080/v1/bramble/whoami");
+        curl.args(["--connect-to", "::10.97.0.1:", "https://127.0.0.1:8080/v1/bramble/whoami"]);
         assert_eq!(bramble_tests::succeed(curl).contains(r#""ann""#), is_valid, "{offset_s}");
         assert!(is_valid || node.succeeds(&["events", "--user", "ann"]).contains("token ci"));
     }
