@@ -35,8 +35,9 @@ RUSTFLAGS+=" -C force-unwind-tables=no"
 [[ ${cargo[0]} != cargo || $PWD == *[[:space:]]* ]] ||
     RUSTFLAGS+=" -C link-arg=-Wl,-T,$PWD/cross/no-unwinding.ld"
 # Fold identical functions. This needs LLVM's linker, which ships with rustup's toolchain.
+# On 32-bit ARM, folding breaks the comparison of type IDs, so the binary aborts while it parses its arguments.
 folding="$(rustc --print sysroot)/lib/rustlib/$(rustc -vV | sed -n 's/^host: //p')/bin/gcc-ld"
-if [[ ${cargo[0]} == cargo && -x $folding/ld.lld ]]; then
+if [[ ${cargo[0]} == cargo && $target != armv7 && -x $folding/ld.lld ]]; then
     RUSTFLAGS+=" -C link-arg=-B$folding -C link-arg=-fuse-ld=lld -C link-arg=-Wl,--icf=all"
 fi
 release_environment "$profile"
