@@ -222,3 +222,13 @@ fn a_node_shows_its_version_and_the_usage_of_its_disk() {
     assert!(node.succeeds(&["nodes"]).contains(version));
     assert!(node.succeeds(&["inspect", &node.name]).contains(version));
 }
+
+#[e2e]
+fn a_webhook_in_the_configuration_keeps_its_format() {
+    require_programs(&["python3"]);
+    let node = Node::builder().arg("--webhook=http://127.0.0.1:9099/old").start();
+    let (_receiver, received) = start_receiver(&node);
+    node.succeeds(&["settings", "webhook=http://127.0.0.1:9099/new", "webhook-format=ntfy"]);
+    node.succeeds(&["notification", "test"]);
+    assert!(std::fs::read_to_string(received).unwrap().contains(r#""problems":"#));
+}

@@ -166,7 +166,14 @@ impl Notifier {
     }
 
     fn webhook(&self) -> Option<Webhook> {
-        Some(Webhook { url: self.url(WEBHOOK)?, format: self.0.store.setting(WEBHOOK_FORMAT) })
+        let store = &self.0.store;
+        let format = store.read(|state| {
+            let settings = store.settings(state);
+            // The cluster's format belongs to the cluster's URL.
+            let applies = !settings.is_own(&WEBHOOK) || settings.is_own(&WEBHOOK_FORMAT);
+            if applies { settings.get(WEBHOOK_FORMAT) } else { WebhookFormat::Generic }
+        });
+        Some(Webhook { url: self.url(WEBHOOK)?, format })
     }
 
     fn url(&self, setting: Setting<Option<String>>) -> Option<String> {
