@@ -138,10 +138,12 @@ impl Journal {
     /// Stores the start or a step of the date if one is due, and returns the date.
     fn follow_date(&self, contents: &mut Contents, may_wait: bool) -> Time {
         let date = self.clock.date();
-        if let Some((record, date)) =
+        if let Some((record, happened)) =
             contents.uptime.as_mut().and_then(|uptime| uptime.take_due(date, may_wait))
         {
-            let at = contents.stamp(self.clock.known_time(), date);
+            let cluster_time =
+                Time(self.clock.known_time().0.saturating_sub(date.since_ms(happened)));
+            let at = contents.stamp(cluster_time, happened);
             contents.store(&self.origin, Tally { at, count: 1, record });
             self.changed.send_replace(());
         }
