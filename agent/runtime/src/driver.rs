@@ -278,9 +278,9 @@ impl Driver for ContainerDriver {
         self.sandboxes.work_dir(task_id).map(read).unwrap_or_default()
     }
 
-    async fn sweep(&self, keep: BTreeSet<TaskId>) {
+    async fn sweep(&self, keep: BTreeSet<TaskId>, listed_at: std::time::Instant) {
         let sandboxes = self.sandboxes.clone();
-        let swept = tokio::task::spawn_blocking(move || sandboxes.sweep(&keep)).await;
+        let swept = tokio::task::spawn_blocking(move || sandboxes.sweep(&keep, listed_at)).await;
         if let Ok(Err(error)) = swept {
             let error: &dyn Error = &error;
             tracing::warn!(error, "failed to remove old sandboxes");

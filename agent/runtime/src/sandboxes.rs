@@ -20,12 +20,9 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Instant, SystemTime};
 use thiserror::Error;
 
-/// Sandboxes newer than this are never collected, because their task may not be in the keep list
-/// yet.
-const GC_GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// Only root has access on the host. A task reaches its own sandbox through a mount.
 const MODE_PRIVATE: u32 = 0o700;
 /// The task's user must be able to open its sandbox.
@@ -66,8 +63,7 @@ pub enum SandboxError {
 pub struct Sandboxes {
     sandboxes: PathBuf,
     work: PathBuf,
-    /// When this process created each sandbox, on a monotonic clock. Entries expire after
-    /// `GC_GRACE_PERIOD`.
+    /// When this process created each sandbox, on a monotonic clock, until the next sweep.
     created_at: Arc<Mutex<BTreeMap<TaskId, Instant>>>,
     /// The sandboxes that no task uses. They do not change, so each is measured once.
     exited: Arc<Mutex<BTreeMap<TaskId, Exited>>>,
@@ -161,20 +157,19 @@ impl Sandboxes {
         remove(&self.work_dir(id)?)
     }
 
-    /// Records that all tasks but those in `keep` have exited, and applies the retention limits.
+    /// Records that all tasks but those in `keep` had exited `at` that time, and applies the
+    /// retention limits.
     ///
     /// # Errors
     /// The parent directory cannot be listed.
-    pub fn sweep(&self, keep: &BTreeSet<TaskId>) -> Result<(), SandboxError> {
-        self.find_exited(keep, Instant::now())?;
+    pub fn sweep(&self, keep: &BTreeSet<TaskId>, at: Instant) -> Result<(), SandboxError> {
+        self.find_exited(keep, at)?;
         self.remove_excess();
         Ok(())
     }
 
     fn find_exited(&self, keep: &BTreeSet<TaskId>, at: Instant) -> Result<(), SandboxError> {
-        self.created_at
-            .lock()
-            .retain(|_, created_at| at.saturating_duration_since(*created_at) < GC_GRACE_PERIOD);
+        self.created_at.lock().retain(|_, created_at| *created_at >= at);
         self.exited.lock().retain(|id, _| !keep.contains(id));
         let is_in_use = |id: &TaskId| keep.contains(id) || self.created_at.lock().contains_key(id);
         for id in self
@@ -349,6 +344,7 @@ mod tests {
     fn a_sweep_spares_active_new_and_restarted_tasks() {
         let data = tempfile::tempdir().unwrap();
         let sandboxes = Sandboxes::open(data.path(), data.path()).unwrap();
+        let before = Instant::now();
         let long_ago = SystemTime::now() - retention::AGE_MAX * 2;
         for name in ["active", "exited", "restarted"] {
             fs::File::open(sandboxes.create(&id(name)).unwrap().0)
@@ -357,9 +353,9 @@ mod tests {
                 .unwrap();
         }
         let keep = BTreeSet::from([id("active")]);
-        sandboxes.sweep(&keep).unwrap();
-        assert_eq!(names(&data.path().join("sandboxes")).len(), 3, "all are in the grace period");
-        sandboxes.find_exited(&keep, Instant::now() + GC_GRACE_PERIOD * 2).unwrap();
+        sandboxes.sweep(&keep, before).unwrap();
+        assert_eq!(names(&data.path().join("sandboxes")).len(), 3, "all are newer than the list");
+        sandboxes.find_exited(&keep, Instant::now()).unwrap();
         sandboxes.create(&id("restarted")).unwrap();
         sandboxes.remove_excess();
         assert_eq!(names(&data.path().join("sandboxes")), ["active", "restarted"]);

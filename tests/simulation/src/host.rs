@@ -344,7 +344,7 @@ impl Driver for SimulatedHost {
         self.executors().journal(id)
     }
 
-    async fn sweep(&self, _: BTreeSet<TaskId>) {}
+    async fn sweep(&self, _: BTreeSet<TaskId>, _: std::time::Instant) {}
 
     async fn remove_volumes(&self, ids: BTreeSet<VolumeId>) -> BTreeSet<VolumeId> {
         match self.volumes() {

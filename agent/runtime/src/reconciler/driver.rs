@@ -125,8 +125,13 @@ pub trait Driver: CommandRunner {
         Vec::new()
     }
 
-    /// Garbage-collects sandboxes of exited tasks by age, count and size, except those in `keep`.
-    fn sweep(&self, keep: BTreeSet<TaskId>) -> impl Future<Output = ()> + Send;
+    /// Garbage-collects sandboxes of exited tasks by age, count and size, except those in `keep`
+    /// and those that were created after `listed_at`.
+    fn sweep(
+        &self,
+        keep: BTreeSet<TaskId>,
+        listed_at: std::time::Instant,
+    ) -> impl Future<Output = ()> + Send;
 
     /// Removes volumes with their data; returns those that were removed.
     fn remove_volumes(

@@ -34,8 +34,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Capacity of the event queue. Senders wait when it is full.
 const EVENTS_MAX: usize = 1024;
-/// Each collection of sandboxes measures all that are retained.
-const SWEEP_INTERVAL_MIN: Duration = Duration::from_secs(5);
+/// Sandboxes are collected this long after an exit, so that one collection covers a burst.
+const SWEEP_DELAY: Duration = Duration::from_secs(5);
 
 /// Reconciles the containers on this node with its assignments.
 pub struct Reconciler<P: Driver> {
@@ -48,8 +48,9 @@ pub struct Reconciler<P: Driver> {
     limits: Arc<ConcurrencyLimits>,
     controls: BTreeMap<TaskId, TaskControls>,
     runners: JoinSet<()>,
-    /// The latest collection of sandboxes, and when it began.
-    sweeping: Option<(tokio::task::AbortHandle, Instant)>,
+    /// The latest collection of sandboxes.
+    sweeping: Option<tokio::task::AbortHandle>,
+    sweep_due: Option<Instant>,
     released_volumes: ReleasedVolumes,
     events: mpsc::Receiver<Event>,
     sender: mpsc::Sender<Event>,
@@ -87,6 +88,7 @@ impl<P: Driver> Reconciler<P> {
             controls: BTreeMap::new(),
             runners: JoinSet::new(),
             sweeping: None,
+            sweep_due: Some(Instant::now() + SWEEP_DELAY),
             released_volumes,
             events,
             sender: sender.clone(),
@@ -117,16 +119,12 @@ impl<P: Driver> Reconciler<P> {
     pub async fn run(mut self, shutdown: CancellationToken) {
         self.converge();
         loop {
-            let delay = self.next_disconnected_check();
-            let disconnected_check = async {
-                match delay {
-                    Some(delay) => tokio::time::sleep(delay).await,
-                    None => std::future::pending().await,
-                }
-            };
+            let disconnected_check =
+                self.next_disconnected_check().and_then(|delay| Instant::now().checked_add(delay));
             tokio::select! {
                 () = shutdown.cancelled() => break,
-                () = disconnected_check => self.reconcile_disconnected(),
+                () = sleep_until(disconnected_check) => self.reconcile_disconnected(),
+                () = sleep_until(self.sweep_due) => self.sweep(),
                 Some(event) = self.events.recv() => self.handle(event).await,
                 Some(result) = self.runners.join_next() => {
                     if let Err(error) = result {
@@ -255,7 +253,7 @@ impl<P: Driver> Reconciler<P> {
                 self.terminating.insert(id.clone());
                 self.report_terminal(id, terminal, durable);
                 self.converge();
-                self.sweep();
+                self.sweep_due.get_or_insert(Instant::now() + SWEEP_DELAY);
             }
             TaskEvent::Cleaned => {
                 self.terminating.remove(id);
@@ -482,17 +480,24 @@ impl<P: Driver> Reconciler<P> {
         });
     }
 
-    /// Garbage-collects old sandboxes, unless a collection is running or has just run.
+    /// Garbage-collects old sandboxes, or postpones that while a collection is running.
     fn sweep(&mut self) {
-        if self.sweeping.as_ref().is_some_and(|(sweep, began)| {
-            !sweep.is_finished() || began.elapsed() < SWEEP_INTERVAL_MIN
-        }) {
+        let is_running = self.sweeping.as_ref().is_some_and(|sweep| !sweep.is_finished());
+        self.sweep_due = is_running.then(|| Instant::now() + SWEEP_DELAY);
+        if is_running {
             return;
         }
         let mut keep = self.task_table.assigned_ids();
         keep.extend(self.task_states.active_ids());
-        let driver = Arc::clone(&self.driver);
-        let sweep = self.runners.spawn(async move { driver.sweep(keep).await });
-        self.sweeping = Some((sweep, Instant::now()));
+        let (driver, listed_at) = (Arc::clone(&self.driver), std::time::Instant::now());
+        self.sweeping =
+            Some(self.runners.spawn(async move { driver.sweep(keep, listed_at).await }));
+    }
+}
+
+async fn sleep_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
     }
 }

@@ -223,7 +223,7 @@ impl Driver for FakeDriver {
         assemble(assignments, recovered.collect())
     }
 
-    async fn sweep(&self, _: BTreeSet<TaskId>) {}
+    async fn sweep(&self, _: BTreeSet<TaskId>, _: std::time::Instant) {}
 
     async fn remove_volumes(&self, ids: BTreeSet<VolumeId>) -> BTreeSet<VolumeId> {
         let (stuck, removed): (BTreeSet<_>, BTreeSet<_>) =
