@@ -4,17 +4,19 @@ use crate::config::NodeConfig;
 use anyhow::{Context, Result, bail};
 use bramble_master::membership::bootstrap::identity_dir;
 use bramble_protocol::executor::Isolation;
+use bramble_storage::Ballast;
 use nix::fcntl::{Flock, FlockArg};
-use std::fs::{File, OpenOptions, Permissions};
+use std::fs::{File, Metadata, OpenOptions, Permissions};
 use std::io::Read;
-use std::os::unix::fs::FileExt;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 /// This file marks the data directory of a node in trial mode.
 const TRIAL_MARKER: &str = "trial";
 /// This file in the data directory has the path of the run directory with which the node last started.
 const RUN_DIR_FILE: &str = "run-dir";
+/// Space in the run directory, and therefore memory, that is reserved for a restart or `down`.
+const RUN_BALLAST_BYTES: u64 = 512 << 10;
 
 /// Exclusive lock on the data directory.
 pub struct DataDirLock {
@@ -62,6 +64,7 @@ fn claim_both(config: &NodeConfig) -> Result<DataDirLock> {
         restrict_permissions(&config.run_dir)?;
     }
     let lock = claim_data(&config.data_dir)?;
+    make_room(&config.run_dir);
     let run_dir = config.run_dir.canonicalize()?;
     if last_run_dir(&config.data_dir).as_ref() != Some(&run_dir) {
         let _starts_on_a_full_disk_too = bramble_storage::write_private(
@@ -73,6 +76,17 @@ fn claim_both(config: &NodeConfig) -> Result<DataDirLock> {
         bramble_storage::write_private(&config.data_dir.join(TRIAL_MARKER), b"")?;
     }
     Ok(lock)
+}
+
+/// Draws on the run directory's reserve if its file system is full, and refills the reserve otherwise.
+pub fn make_room(run_dir: &Path) {
+    let reserve = run_dir.join("reserve");
+    let _may_exist = std::fs::DirBuilder::new().mode(0o700).create(&reserve);
+    // In a shared directory, another user could have prepared links.
+    let is_own = |found: Metadata| found.is_dir() && found.uid() == nix::unistd::geteuid().as_raw();
+    if reserve.symlink_metadata().is_ok_and(is_own) {
+        Ballast::new(reserve.join("ballast"), RUN_BALLAST_BYTES).prepare_start();
+    }
 }
 
 pub fn last_run_dir(data_dir: &Path) -> Option<PathBuf> {

@@ -2,7 +2,9 @@
 //! running.
 
 use super::agent::stop_tasks;
-use super::directories::{DataDirLock, is_empty, last_run_dir, try_claim, write_down_marker};
+use super::directories::{
+    DataDirLock, is_empty, last_run_dir, make_room, try_claim, write_down_marker,
+};
 use crate::config::NodeConfig;
 use anyhow::{Context, Result, bail};
 use bramble_client::api::{Client, Target};
@@ -96,6 +98,7 @@ pub async fn stop_for_shutdown(config: NodeConfig) -> Result<u8> {
 /// The node does not exit, or a task cannot be stopped.
 pub(super) async fn stop(config: &NodeConfig) -> Result<(DataDirLock, usize)> {
     check_run_dir(config)?;
+    make_room(&config.run_dir);
     let lock = stop_node(config, true).await?;
     // Stop any tasks that remain because the node was killed or failed to stop them.
     let stopped = stop_tasks(config).await?;

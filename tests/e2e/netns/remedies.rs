@@ -18,6 +18,8 @@ macro_rules! faults {
 
 const YEAR_S: i64 = 31_556_952;
 const RUNS: Step = Until("bramble exec web echo");
+const OLD_RUNS: Step = Until("bramble exec old printenv MESOS_TASK_ID > task");
+const ADOPTED: Step = Until("bramble exec old printenv MESOS_TASK_ID | cmp - task");
 const READY: Step = Call(|cluster| cluster.wait_healthy());
 const ON_AGENT: Step = App("web", r#""constraints": [["hostname", "IS", "agent1"]]"#);
 const WITH_VOLUME: Step = App(
@@ -58,9 +60,11 @@ faults! {
         Remedy("bramble image prune"), Advice("files outside bramble"), Sh("rm data/filler")];
     no_inodes: [SMALL_DISK, READY, Sh("mkdir data/filler; cd data/filler; ! touch $(seq 3000)"),
         Alert("data is running out of inodes"), Advice("delete files"), Sh("rm -r data/filler"), App("web", ""), RUNS];
-    no_inodes_in_the_run_directory: [SMALL_RUN_DIRECTORY, READY, Sh("mkdir run/filler; cd run/filler; ! touch $(seq 1000)"),
+    no_inodes_in_the_run_directory: [SMALL_RUN_DIRECTORY, READY, App("old", ""), OLD_RUNS,
+        Stopped("mkdir run/filler; cd run/filler; ! touch $(seq 1000)"), ADOPTED,
         Alert("run is running out of inodes"), Advice("delete files"), Sh("rm -r run/filler"), App("web", ""), RUNS];
-    full_run_directory: [SMALL_RUN_DIRECTORY, READY, Sh("! cat /dev/zero > run/filler"), Alert("run is nearly full"),
+    full_run_directory: [SMALL_RUN_DIRECTORY, READY, App("old", ""), OLD_RUNS,
+        Stopped("! cat /dev/zero > run/filler"), ADOPTED, Alert("run is nearly full"),
         Advice("delete other programs' files"), Sh("rm run/filler"), App("web", ""), RUNS];
     missing_volume: [WITH_VOLUME, RUNS, Sh("bramble stop web --wait"), Stopped("mv data/volumes away"),
         Sh("bramble start web"), Alert("is missing"), Advice("mount the disk"), Sh("mv -T away data/volumes"), RUNS];
