@@ -55,8 +55,9 @@ pub fn usage(t: Language, of: UsageOf<'_>, span: Span, steps: &[UsageStep], now_
     let (unit_bytes, memory_unit) = format::unit_of(peak.max(memory_limit.1));
     let chart =
         |name, unit, limit: Option<(&'static str, f64)>, value: &dyn Fn(&UsageStep) -> f64| {
-            let (values, limit) =
-                (steps.iter().map(value).collect(), limit.filter(|limit| limit.1 > 0.0));
+            let sample = |step: &UsageStep| (*step != UsageStep::default()).then(|| value(step));
+            let values = steps.iter().map(sample).collect();
+            let limit = limit.filter(|limit| limit.1 > 0.0);
             Chart { t, name, unit, values, limit, span, now_s }
         };
     let rate = |count: u32| f64::from(count) / span.step_s() as f64;

@@ -17,8 +17,8 @@ pub struct Chart<'a> {
     pub t: Language,
     pub name: &'a str,
     pub unit: &'a str,
-    /// One value for each step of the span, newest first.
-    pub values: Vec<f64>,
+    /// One value for each step of the span, newest first. A step without a sample is a gap.
+    pub values: Vec<Option<f64>>,
     /// The label and the value of the dashed line.
     pub limit: Option<(&'a str, f64)>,
     pub span: Span,
@@ -38,24 +38,33 @@ fn grid(peak: f64) -> (f64, u32) {
 impl Render for Chart<'_> {
     fn render(&self) -> Markup {
         let Chart { t, name, unit, limit, span, now_s, .. } = *self;
-        let (step, lines) =
-            grid(self.values.iter().copied().fold(limit.map_or(0.0, |limit| limit.1), f64::max));
+        let (step, lines) = grid(
+            self.values
+                .iter()
+                .flatten()
+                .copied()
+                .fold(limit.map_or(0.0, |limit| limit.1), f64::max),
+        );
         let y = |value: f64| BOTTOM - value / (step * f64::from(lines)) * (BOTTOM - TOP);
         // A short history is stretched, so that it is more than a speck at the right edge.
         let steps =
             if self.values.len() <= span.steps() / 3 { span.steps() / 3 } else { span.steps() };
-        let point = |(index, value): (usize, &f64)| {
-            format!("{},{:.1}", steps.saturating_sub(index), y(*value))
+        let point = |(index, value): (usize, &Option<f64>)| {
+            Some(format!("{},{:.1} ", steps.saturating_sub(index), y((*value)?)))
         };
-        let mut points: Vec<String> = self.values.iter().enumerate().map(point).collect();
+        let points = Vec::from_iter(self.values.iter().enumerate().map(point));
+        let segments = points.split(Option::is_none).filter(|segment| !segment.is_empty());
         // A single value is drawn as a dot.
-        points.extend(points.last().cloned());
+        let segments = segments.map(|segment| {
+            String::from_iter(segment.iter().chain(segment.last()).flatten().cloned())
+        });
         let length_s = span.step_s() * steps as u64;
         let interval_s = length_s / TIMES;
         let times = (0..TIMES).map(|index| (now_s / interval_s).saturating_sub(index) * interval_s);
         let x =
             |at_s: u64| format!("{:.1}%", 100.0 - (now_s - at_s) as f64 * 100.0 / length_s as f64);
-        let latest = format!("{} {unit}", number(self.values.first().copied().unwrap_or_default()));
+        let latest = self.values.first().copied().flatten();
+        let latest = latest.map_or("–".into(), |value| format!("{} {unit}", number(value)));
         html! { figure.card.pad.stack data-key=(name) {
             figcaption.row.spread {
                 h3 { (name) " " small { "(" (unit) ")" } }
@@ -73,7 +82,7 @@ impl Render for Chart<'_> {
                 }
                 svg width="100%" height="152" viewBox={ "0 0 " (steps) " 152" }
                 preserveAspectRatio="none" {
-                    polyline.series points=(points.join(" ")) {}
+                    @for points in segments { polyline.series points=(points.trim_end()) {} }
                 }
                 @if let Some((label, value)) = limit {
                     @let at = y(value).floor() + 0.5;
@@ -91,4 +100,21 @@ impl Render for Chart<'_> {
 fn the_axis_is_round_and_reaches_above_the_peak() {
     assert_eq!([0.5, 192.0, 256.0, 8.0].map(grid), [(0.2, 3), (100.0, 3), (100.0, 3), (5.0, 2)]);
     assert_eq!(grid(0.0), (0.01, 4));
+}
+
+#[test]
+fn missing_samples_are_gaps() {
+    let values = vec![None, Some(2.0), None, None, Some(1.0), Some(3.0)];
+    let chart = Chart {
+        t: Language::English,
+        name: "CPU",
+        unit: "cores",
+        values,
+        limit: None,
+        span: Span::Day,
+        now_s: 1 << 30,
+    };
+    let html = chart.render().into_string();
+    assert_eq!(html.matches("<polyline").count(), 2);
+    assert!(html.contains("<b>–</b>"), "{html}");
 }
