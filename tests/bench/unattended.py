@@ -15,6 +15,7 @@ Rows = list[tuple[str, str, str]]
 SMALL = {"cpus": 0.01, "mem": 16, "instances": 1}
 CHECKED_TASKS = 200
 JOBS = 50
+SANDBOXES_MAX = 1024
 WAIT_SECONDS_MAX = 3600
 # The usage history is saved once an hour.
 IDLE_SECONDS = 3600
@@ -64,11 +65,12 @@ def sizes(node: Node) -> dict[str, int]:
 
 
 def growth(node: Node, name: str, total: int, reach: Callable[[int], None], rows: Rows) -> None:
-    reach(total // 10)
-    before = sizes(node)
-    reach(total)
-    for what, size in sizes(node).items():
-        rows.append((f"{total // 10} to {total} {name}: {what}", f"{before[what]} to {size}", "bounded"))
+    counts, samples = (total // 10, total // 2, total), []
+    for count in counts:
+        reach(count)
+        samples.append(sizes(node))
+    for what in samples[0]:
+        rows.append((f"after {counts} {name}: {what}", ", ".join(str(it[what]) for it in samples), "bounded"))
 
 
 def health_checks(node: Node, rows: Rows, quick: bool) -> None:
@@ -98,6 +100,7 @@ def job_runs(node: Node, rows: Rows, quick: bool) -> None:
                 node.must("POST", f"{path}/runs")
             wait_until(lambda goal=done + JOBS: finished() >= goal)
         wait_until(lambda: not node.processes("executor"))
+        wait_until(lambda: len(os.listdir(f"{node.root}/data/sandboxes")) <= SANDBOXES_MAX + JOBS)
     growth(node, "job runs", 500 if quick else 10_000, reach, rows)
 
 

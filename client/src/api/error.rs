@@ -1,7 +1,7 @@
 //! API client errors and their exit codes.
 
 use super::validation::describe;
-use bramble_protocol::rest::error::FieldError;
+use bramble_protocol::rest::error::{FieldError, NO_ROUTE};
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::Value;
@@ -111,6 +111,11 @@ impl ClientError {
                 message.extend(fields.map(|field| format!("\n  {}", describe(&field))));
             }
             _ => {}
+        }
+        if message == NO_ROUTE {
+            message.push_str(
+                ". The node or the leader may be older than this client: see `bramble node ls`",
+            );
         }
         if message.is_empty() {
             message = status.to_string();

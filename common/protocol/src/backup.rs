@@ -76,7 +76,7 @@ impl BackupContents {
         let more = self.failures.len() - messages.len();
         messages.extend((more > 0).then(|| format!("and {more} more")));
         (!messages.is_empty())
-            .then(|| format!("it is partial, and has everything else: {}", messages.join("; ")))
+            .then(|| format!("it is partial, because these items failed: {}", messages.join("; ")))
     }
 }
 

@@ -150,6 +150,10 @@ pub enum Activity {
         cause: Option<String>,
     },
     Deployed,
+    Scaled {
+        before: u32,
+        after: u32,
+    },
     RolledBack,
     Deleted,
     /// Any other change, or a sensitive read. There is no status if the client did not wait for it.

@@ -114,11 +114,17 @@ pub(crate) fn record_deployments(call: &RequestContext, events: &[Event]) {
         let Event::DeploymentStarted { deployment, .. } = event else { continue };
         let actor = actor(call);
         for id in deployment.affected() {
-            let activity = match deployment.rollback_of {
-                Some(_) => Activity::RolledBack,
-                None if deployment.target.apps.contains_key(&id) => Activity::Deployed,
-                None => Activity::Deleted,
-            };
+            let activity =
+                match (deployment.original.apps.get(&id), deployment.target.apps.get(&id)) {
+                    _ if deployment.rollback_of.is_some() => Activity::RolledBack,
+                    (Some(old), Some(new))
+                        if old.instances != new.instances && old.has_config_of(new) =>
+                    {
+                        Activity::Scaled { before: old.instances, after: new.instances }
+                    }
+                    (_, Some(_)) => Activity::Deployed,
+                    (_, None) => Activity::Deleted,
+                };
             call.audit.0.lock().has_deployed = true;
             record(call, actor.clone(), Record::of(&id, activity));
         }

@@ -119,7 +119,7 @@ pub(crate) enum ApiError {
     NoArtifactStore,
     #[error("this node has no join token")]
     NoToken,
-    #[error("URI not found")]
+    #[error("{}", bramble_protocol::rest::error::NO_ROUTE)]
     NoRoute,
     #[error("Method Not Allowed")]
     MethodNotAllowed,

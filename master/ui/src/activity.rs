@@ -79,6 +79,7 @@ fn tone(activity: &Activity) -> Tone {
             Activity::Deployed
             | Activity::RolledBack
             | Activity::DrainStarted
+            | Activity::Scaled { .. }
             | Activity::Autoscaled { .. },
         ) => Tone::Busy,
         (
@@ -174,6 +175,7 @@ fn predicate(t: Language, record: &Record) -> String {
             Outcome::Killed => t.event_run_stopped().into(),
             Outcome::Unknown | Outcome::Unreported => t.event_run_unknown().into(),
         },
+        Activity::Scaled { before, after } => t.event_scaled_by(before, after, actor(t, record)),
         Activity::Deployed => t.event_deployed(actor(t, record)),
         Activity::RolledBack => t.event_rolled_back(actor(t, record)),
         Activity::Deleted => t.event_deleted(actor(t, record)),

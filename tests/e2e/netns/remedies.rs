@@ -5,7 +5,7 @@ mod steps;
 use crate::netns::cluster::Cluster;
 use crate::netns::lost_nodes::{REVERT_DISK, outdate_saved_owner, revert_voter, while_off};
 use bramble_tests::{BusyboxImage, Client, default_restic_image};
-use steps::Step::{self, Advice, Alert, App, Call, Remedy, Serve, Sh, Stopped, Until};
+use steps::Step::{self, Advice, Alert, App, Call, Registry, Remedy, Serve, Sh, Stopped, Until};
 
 /// Registers each row as a test, so that rows run in parallel and fail independently.
 macro_rules! faults {
@@ -123,6 +123,14 @@ faults! {
             ./restic check --read-data 2>&1 | grep '^restic repair' | PATH=$PWD /bin/sh -e"),
         Remedy("bramble backup run"), Remedy("bramble backup verify")];
 
+    deleted_digest: [Registry("one"), App("web", r#""container": {"docker": {"image": "localhost:5000/app"}}"#), RUNS,
+        Sh("bramble stop web --wait"), Stopped("rm -r data/images"), Registry("two"), Sh("bramble start web"),
+        Alert("/web"), Advice("bramble why web"), Until("bramble why web | grep 'bramble image update'"),
+        Sh("bramble image update web"), RUNS];
+    registry_down_at_first_deployment: [
+        Sh("echo 'services: {db: {image: localhost:5000/app, init: true}}' > compose.yaml; ! bramble compose -p shop up -d"),
+        Registry("one"), Sh("bramble compose -p shop up -d --wait; bramble exec shop/db sh -c 'echo x > /data/row'
+            bramble compose -p shop up -d --wait --force-recreate; bramble exec shop/db cat /data/row")];
     crash_loop: [App("web", r#""cmd": "echo bad option >&2; exit 3""#), Alert("tasks are failing"),
         Advice("bramble why web"), Until("bramble why web | grep 'bad option'"), App("web", ""), RUNS];
     oversized_app: [App("web", r#""mem": 900000"#), Alert("waiting for a node"),

@@ -52,7 +52,7 @@ mod project_record;
 mod project_sequences;
 mod projects;
 mod readiness;
-mod registry;
+pub(crate) mod registry;
 mod relay;
 mod resident;
 mod resize;

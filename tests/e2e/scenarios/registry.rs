@@ -18,7 +18,7 @@ use std::time::Duration;
 const PLAIN: [&str; 1] = ["--dest-tls-verify=false"];
 
 /// An image that prints `message` and keeps running.
-fn speaker(message: &str) -> BusyboxImage {
+pub(crate) fn speaker(message: &str) -> BusyboxImage {
     BusyboxImage::new(
         &format!("speaker/{message}:1"),
         &["sh", "-c", &format!("echo {message}; exec sleep 1000")],
@@ -26,7 +26,7 @@ fn speaker(message: &str) -> BusyboxImage {
 }
 
 /// Push an image as `docker save` writes it.
-fn push(node: &Node, image: &BusyboxImage, name: &str, options: &[&str]) {
+pub(crate) fn push(node: &Node, image: &BusyboxImage, name: &str, options: &[&str]) {
     let archive = format!("docker-archive:{}", image.save(node.root()).display());
     skopeo_copy(node, &[&PLAIN, options].concat(), &archive, &format!("docker://{name}"));
 }

@@ -8,7 +8,9 @@ use crate::commands::terminal::prompt_hidden;
 use crate::output::{note, print};
 use crate::table::Table;
 use anyhow::{Context, Result, bail};
+use bramble_core::model::DAY_MS;
 use bramble_core::model::{GroupId, Role, is_user_name};
+use bramble_protocol::native::NewToken;
 use bramble_protocol::native::{PasswordChange, TokenChange, UserUpdate};
 use bramble_protocol::native::{UserView, Users, WhoAmI};
 use bramble_protocol::operations as op;
@@ -17,8 +19,6 @@ use clap::{Args, Subcommand};
 use std::collections::BTreeMap;
 use std::io::{BufRead, IsTerminal, Read, stdin};
 use std::time::SystemTime;
-
-const DAY_MS: u64 = 24 * 3600 * 1000;
 
 #[derive(Args, Debug)]
 pub struct UserArgs {
@@ -288,8 +288,9 @@ async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<
         None => client.send(op::CreateOwnToken::new(&args.name), &body).await?,
     };
     let lifetime = args.days.map(|days| u64::from(days) * DAY_MS);
-    if let Some(expires_at) = response.parse().ok().and_then(|token| token.expires_at)
-        && lifetime.is_none_or(|lifetime| expires_sooner(&expires_at, lifetime))
+    if let Ok(NewToken { created_at, expires_at: Some(expires_at), .. }) = response.parse()
+        && lifetime
+            .is_none_or(|lifetime| expires_sooner(created_at.as_deref(), &expires_at, lifetime))
     {
         note!(
             "note: the token expires with your login, at {expires_at}. Use --confirm-password to avoid that"
@@ -301,8 +302,9 @@ async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<
 }
 
 /// Returns whether a token that expires at `expires_at` has a much shorter lifetime than requested.
-fn expires_sooner(expires_at: &str, lifetime_ms: u64) -> bool {
+fn expires_sooner(created_at: Option<&str>, expires_at: &str, lifetime_ms: u64) -> bool {
     let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs() * 1000);
+    let now = created_at.and_then(timestamp::parse).map_or(now, |date| date.0);
     timestamp::parse(expires_at)
         .is_some_and(|expires_at| expires_at.0 + DAY_MS / 2 < now + lifetime_ms)
 }

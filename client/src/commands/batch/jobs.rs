@@ -7,6 +7,7 @@ use crate::commands::workloads::logs;
 use crate::output::{print, print_json, report};
 use crate::table::{Table, age};
 use anyhow::{Context, Result, bail};
+use bramble_core::model::BACKUP_JOB;
 use bramble_protocol::native::JobPatch;
 use bramble_protocol::native::{JobDetails, JobSummary, RunView};
 use bramble_protocol::operations as op;
@@ -121,6 +122,7 @@ fn quoted(arguments: &[String]) -> Result<String> {
 fn format_trigger(job: &JobSummary) -> String {
     let when = match (job.schedule.as_str(), job.parents.is_empty()) {
         ("", false) => format!("after {}", job.parents.join(", ")),
+        ("", true) if job.name == BACKUP_JOB => "see `bramble backup`".into(),
         ("", true) => "on demand".into(),
         (schedule, _) if job.time_zone.is_empty() => schedule.into(),
         (schedule, _) => format!("{schedule} {}", job.time_zone),

@@ -50,6 +50,8 @@ pub struct NewToken {
     pub name: String,
     pub token: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created_at: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
 }
 

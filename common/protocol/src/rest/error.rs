@@ -6,6 +6,9 @@ use bramble_core::validate::Violation;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+/// The message with which every version responds to an unknown route.
+pub const NO_ROUTE: &str = "URI not found";
+
 /// The errors at one JSON path of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FieldError {

@@ -10,6 +10,7 @@ use axum::body::Body;
 use bramble_core::command::{Command, UserChange};
 use bramble_core::date::Moment;
 use bramble_core::level;
+use bramble_core::model::DAY_MS;
 use bramble_core::model::{
     GroupId, Permissions, Role, State, Time, User, UserToken, is_login, is_user_name,
 };
@@ -32,7 +33,6 @@ const USER_BODY_HINT: &str =
     r#"{"password": "...", "rights": {"/shop": "operate"}}, with view, operate or admin"#;
 /// Maximum lifetime of a token.
 const DAYS_MAX: u32 = 3650;
-const DAY_MS: u64 = 24 * 3600 * 1000;
 
 pub(crate) fn whoami(call: &RequestContext) -> Result<Reply, ApiError> {
     let response = match &call.principal {
@@ -150,6 +150,7 @@ pub(crate) async fn put_token(
         user: user.into(),
         name: name.into(),
         token: String::from_utf8_lossy(token.expose()).into_owned(),
+        created_at: Some(timestamp::format(created_at)),
         expires_at: expires_at.map(timestamp::format),
     };
     Ok(reply::json(StatusCode::CREATED, &response))

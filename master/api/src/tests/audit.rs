@@ -16,6 +16,7 @@ async fn requests_are_recorded_with_their_client_but_without_secrets() {
     with(&node, &joe, "POST", "/v2/apps?dryRun=true", app).await;
     with(&node, &joe, "POST", "/v2/apps", app).await;
     with(&node, &joe, "GET", "/v2/apps", "").await;
+    with(&node, &joe, "PUT", "/v2/apps/shop/web?force=true", r#"{"instances": 3}"#).await;
     with(&node, &joe, "DELETE", "/v2/apps/shop/web?force=true", "").await;
     root(&node, "PATCH", "/v1/bramble/settings", &json!({"allow-privileged": "true"})).await;
     node.get("/v1/bramble/token?hidden").await;
@@ -32,6 +33,7 @@ async fn requests_are_recorded_with_their_client_but_without_secrets() {
     for sentence in [
         "local user (node1) sent PUT /v1/bramble/users/joe/tokens/ci: status 201.",
         "/shop/web was deployed by joe (token ci, node1).",
+        "/shop/web was scaled from 1 to 3 by joe (token ci, node1).",
         "/shop/web was deleted by joe (token ci, node1).",
         "sent PATCH /v1/bramble/settings (allow-privileged): status 200.",
         "sent GET /v1/bramble/token: status 200.",
@@ -44,7 +46,7 @@ async fn requests_are_recorded_with_their_client_but_without_secrets() {
     let own = with(&node, &joe, "GET", EVENTS, "").await.json();
     assert_eq!(
         Vec::from_iter(own.as_array().unwrap().iter().map(|event| &event["kind"])),
-        ["deployed", "deleted"]
+        ["deployed", "scaled", "deleted"]
     );
     let page = with(&node, &joe, "GET", "/ui/events", "").await.text;
     assert!(page.contains("was deleted by joe") && !page.contains("allow-privileged"));

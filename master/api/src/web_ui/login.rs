@@ -14,6 +14,7 @@ use crate::transport::query::Query;
 use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::{Command, UserChange};
+use bramble_core::model::DAY_MS;
 use bramble_core::model::{Time, UserToken};
 use bramble_protocol::secret::Secret;
 use bramble_ui::{LoginError, LoginForm, LoginStage};
@@ -22,7 +23,6 @@ use http::{HeaderValue, Method, Request, StatusCode};
 
 /// Lifetime of a web UI session in days.
 const LOGIN_DAYS: u64 = 30;
-const DAY_MS: u64 = 24 * 3600 * 1000;
 /// The query parameter that makes the login page confirm that the first user was created.
 const CREATED: &str = "created";
 

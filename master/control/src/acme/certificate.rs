@@ -104,7 +104,7 @@ pub(super) mod tests {
     use super::*;
     use bramble_net::HttpsCa;
 
-    pub const DAY_MS: u64 = 24 * 3600 * 1000;
+    pub use bramble_core::model::DAY_MS;
     pub const ISSUED_AT: Time = Time(1_798_000_000_000);
 
     /// Returns a certificate that is valid from 2 days before [`ISSUED_AT`] until 800 days after.

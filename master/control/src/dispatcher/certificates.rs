@@ -5,6 +5,7 @@ use super::Dispatcher;
 use crate::node_tls::{HttpsError, https_ca, names_of};
 use crate::store::Store;
 use crate::vault::Vault;
+use bramble_core::model::DAY_MS;
 use bramble_core::model::{State, Time};
 use bramble_core::services::ServiceTable;
 use bramble_net::{WebTlsError, certified_key};
@@ -17,7 +18,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{Mutex, watch};
 
-const DAY_MS: u64 = 24 * 3600 * 1000;
 /// Age in days at which a certificate is renewed: half of its validity period.
 const RENEW_AFTER_DAYS: u64 = 400;
 

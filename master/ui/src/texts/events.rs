@@ -4,7 +4,7 @@ texts! {
     all_severities: "All severities", "모든 심각도", "所有级别", "すべての重大度";
     anonymous_user: "anonymous user", "익명 사용자", "匿名用户", "匿名ユーザー";
     errors_only: "Errors", "오류", "错误", "エラー";
-    event_alert_ended(kind): "recovered from the alert {kind}.", "{kind} 경고가 해소되었습니다.", "的告警 {kind} 已恢复。", "のアラート {kind} が解消しました。";
+    event_alert_ended(kind): "no longer has the alert {kind}.", "{kind} 경고가 해소되었습니다.", "的告警 {kind} 已恢复。", "のアラート {kind} が解消しました。";
     event_alert_raised(kind, what): "raised the alert {kind}: {what}", "{kind} 경고가 발생했습니다: {what}", "触发了告警 {kind}：{what}", "でアラート {kind} が発生しました: {what}";
     event_booted(version): "booted with bramble {version}.", "bramble {version}(으)로 부팅했습니다.", "已开机，运行 bramble {version}。", "が bramble {version} で起動しました。";
     event_completed: "completed.", "완료되었습니다.", "已完成。", "が完了しました。";
@@ -33,6 +33,7 @@ texts! {
     event_run_succeeded(time): "completed in {time}.", "{time} 만에 완료되었습니다.", "已完成，用时 {time}。", "が {time}で完了しました。";
     event_run_unknown: "ended without a known result.", "결과를 알 수 없이 종료되었습니다.", "已结束，结果未知。", "が結果不明のまま終了しました。";
     event_scaled(before, after, reason): "was autoscaled from {before} to {after} ({reason}).", "{before}개에서 {after}개로 자동 확장되었습니다({reason}).", "已从 {before} 个自动伸缩到 {after} 个（{reason}）。", "が {before} から {after} にオートスケールされました ({reason})。";
+    event_scaled_by(before, after, user): "was scaled from {before} to {after} by {user}.", "{user}이(가) {before}개에서 {after}개로 조정했습니다.", "由 {user} 从 {before} 个调整为 {after} 个。", "を {user} が {before} から {after} にスケールしました。";
     event_started(version): "started bramble {version}.", "bramble {version}을(를) 시작했습니다.", "已启动 bramble {version}。", "が bramble {version} を開始しました。";
     event_timed_out: "did not become healthy in time and was rolled back.", "제한 시간 안에 정상이 되지 않아 롤백되었습니다.", "未能按时达到健康状态，已回滚。", "が時間内に正常にならず、ロールバックされました。";
     event_undrained: "accepts tasks again.", "다시 태스크를 받습니다.", "已恢复调度。", "へのスケジュールを再開しました。";

@@ -1,8 +1,12 @@
 //! Runs the steps of one fault against a new cluster of a master and an agent.
 
 use crate::netns::cluster::{Cluster, hosts};
+use crate::scenarios::registry::{push, speaker};
 use crate::scenarios::volumes::sh;
-use bramble_tests::{Node, Server, bramble, eventually, succeed};
+use bramble_tests::{
+    BusyboxImage, Node, Protection, RunningRegistry, Server, bramble, eventually, require_registry,
+    succeed,
+};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::process::Command;
@@ -19,6 +23,8 @@ pub enum Step {
     App(&'static str, &'static str),
     /// Starts an HTTP server on port 9099 with this status for every request, or stops it.
     Serve(Option<u16>),
+    /// Starts a new registry whose only image, `localhost:5000/app`, prints this word and has the volume `/data`.
+    Registry(&'static str),
     Call(fn(&mut Cluster)),
     /// Waits until `doctor` reports an alert with this text. The alert must be over after the last step.
     Alert(&'static str),
@@ -80,6 +86,7 @@ pub fn run(steps: &[Step]) {
     master.set_env("BRAMBLE_SYSFS", &master.root().join("sys").display().to_string());
     cluster.start_all();
     let (mut alert, mut remedy, mut server) = (None, String::new(), None);
+    let mut registry = None;
     for step in steps {
         println!("{step:?}");
         let node = cluster.lab.node(0);
@@ -118,6 +125,15 @@ pub fn run(steps: &[Step]) {
                         "http://127.0.0.1:9099/ready",
                     )
                 });
+            }
+            Step::Registry(word) => {
+                require_registry();
+                drop(registry.take());
+                succeed(shell(node, "rm -rf registry-*"));
+                registry =
+                    Some(RunningRegistry::start(node, "localhost:5000", &Protection::default()));
+                let image = BusyboxImage { volumes: vec!["/data".into()], ..speaker(word) };
+                push(node, &image, "localhost:5000/app", &[]);
             }
             Step::Call(function) => function(&mut cluster),
             Step::Alert(text) => {

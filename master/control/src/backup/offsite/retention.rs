@@ -6,11 +6,11 @@ use super::session::Session;
 use crate::backup::FullBackupError;
 use crate::backup::full::retained_items;
 use crate::leader::Leader;
+use bramble_core::model::DAY_MS;
 use bramble_core::model::{BackupSettings, Retention};
 use bramble_protocol::backup::{RetainedItem, StoredBackup, backup_time};
 use std::collections::BTreeSet;
 
-const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// The last backup of a day may be from just after a loss of data.
 const KEEP_ALL_WITHIN_MS: u64 = 2 * DAY_MS;
 /// The number of snapshots that one `restic forget` removes.
