@@ -125,8 +125,8 @@ faults! {
 
     deleted_digest: [Registry("one"), App("web", r#""container": {"docker": {"image": "localhost:5000/app"}}"#), RUNS,
         Sh("bramble stop web --wait"), Stopped("rm -r data/images"), Registry("two"), Sh("bramble start web"),
-        Alert("/web"), Advice("bramble why web"), Until("bramble why web | grep 'bramble image update'"),
-        Sh("bramble image update web"), RUNS];
+        Alert("/web"), Advice("bramble why web"), Until("bramble why web | grep 'bramble app update'"),
+        Sh("bramble app update web 2>&1 | grep 'Use --force'; bramble app update web --force"), RUNS];
     registry_down_at_first_deployment: [
         Sh("echo 'services: {db: {image: localhost:5000/app, init: true}}' > compose.yaml; ! bramble compose -p shop up -d"),
         Registry("one"), Sh("bramble compose -p shop up -d --wait; bramble exec shop/db sh -c 'echo x > /data/row'
