@@ -131,9 +131,11 @@ fi
 cp cross/packaging/bramble{.service,-shutdown.service,.toml,.network,-networkmanager.conf} "$out/"
 sed -e "s|@VERSION@|$version|" -e "s|@BASE_URL@|${BASE_URL:-}|" cross/packaging/install.sh > "$out/install.sh"
 chmod +x "$out/install.sh"
-sed "s|@BASE_URL@|${BASE_URL:-}|" cross/packaging/vendor-data.sh > "$out/vendor-data"
 cp target/NOTICES LICENSE "$out/"
 (cd "$out" && sha256sum -- * > "$work/SHA256SUMS" && mv "$work/SHA256SUMS" .)
+# vendor-data pins SHA256SUMS, which therefore cannot list it.
+checksum=$(sha256sum < "$out/SHA256SUMS" | cut -d ' ' -f 1)
+sed -e "s|@BASE_URL@|${BASE_URL:-}|" -e "s|@CHECKSUM@|$checksum|" cross/packaging/vendor-data.sh > "$out/vendor-data"
 
 [[ $profile == release ]] || echo "Built by make dist-fast, for tests. Publish the output of make dist." > "$out/FAST-BUILD"
 

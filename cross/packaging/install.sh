@@ -21,6 +21,7 @@ Usage: sudo sh install.sh [OPTIONS]
   --no-start         install only
 
 With BRAMBLE_SETUP_CODE in the environment, that secret creates the first user in the web UI.
+BRAMBLE_SHA256SUMS names a trusted copy of the release's checksums, which are otherwise downloaded.
 USAGE
 }
 
@@ -172,6 +173,8 @@ start_service() {
     echo "Waiting for the node"
     deadline=$(($(date +%s) + start_seconds_max))
     until "$bramble" status > "$work/status" 2>&1 && ! grep -q '^leader *none' "$work/status"; do
+        # Only a master sends this refusal.
+        ! grep -q 'connected as a restricted agent' "$work/status" || break
         if [ "$(date +%s)" -ge "$deadline" ]; then
             journalctl --no-pager -u bramble -n 10 >&2
             fail "bramble is installed and keeps trying, but has not reached a leader; see 'journalctl -u bramble'"
@@ -196,7 +199,7 @@ main() {
     trap 'exit 130' INT TERM
     # apt reads the package as another user.
     chmod 755 "$work"
-    fetch SHA256SUMS
+    if [ -n "${BRAMBLE_SHA256SUMS:-}" ]; then cp "$BRAMBLE_SHA256SUMS" "$work/SHA256SUMS"; else fetch SHA256SUMS; fi
     if [ "$method" = package ]; then install_package; else install_binary; fi
     [ -z "$token" ] || set_cluster
     [ -z "${BRAMBLE_SETUP_CODE:-}" ] || set_setup_code

@@ -13,6 +13,8 @@ setup_code=''
 # The URL of the release. The directory bramble on the boot partition takes precedence. It needs install.sh,
 # SHA256SUMS and the .deb file.
 from='@BASE_URL@'
+# For a URL: the output of `sha256sum SHA256SUMS` in the release. Nothing that differs from it is run.
+checksum='@CHECKSUM@'
 
 set -eu
 self=/var/lib/bramble-setup
@@ -54,13 +56,24 @@ enable_memory_cgroup() {
     return 1
 }
 
+# download NAME SHA256 FILE
+download() {
+    curl -fsSL -o "$3" "${from%/}/$1" || wget -nv -O "$3" "${from%/}/$1"
+    [ "$(sha256sum < "$3" | cut -d ' ' -f 1)" = "$2" ] ||
+        { echo "bramble: $1 at $from does not match the checksum in $self. Nothing was installed" && exit 1; }
+}
+
 install_node() {
     for directory in /boot/firmware/bramble /boot/bramble; do
         [ ! -f "$directory/install.sh" ] || from=$directory
     done
     case $from in
     /*) cp "$from/install.sh" "$self.sh" ;;
-    http*) curl -fsSL -o "$self.sh" "${from%/}/install.sh" || wget -nv -O "$self.sh" "${from%/}/install.sh" ;;
+    http*)
+        download SHA256SUMS "$checksum" "$self.sums"
+        download install.sh "$(awk '$2 == "install.sh" { print $1 }' "$self.sums")" "$self.sh"
+        export BRAMBLE_SHA256SUMS="$self.sums"
+        ;;
     *) echo "bramble: copy the release to the directory bramble on the boot partition" && exit 1 ;;
     esac
     export BRAMBLE_SETUP_CODE="$setup_code"
@@ -77,5 +90,5 @@ else
     systemctl disable bramble-setup.service
     # Every user can read the boot partition, and the file has the secrets.
     ! grep -qs bramble-setup /boot/firmware/vendor-data || rm /boot/firmware/vendor-data
-    rm -f "$unit" "$self" "$self.sh"
+    rm -f "$unit" "$self" "$self.sh" "$self.sums"
 fi

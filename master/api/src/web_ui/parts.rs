@@ -66,7 +66,7 @@ pub(crate) fn join(call: &RequestContext) -> Result<Reply, ApiError> {
     Ok(page(StatusCode::OK, parts::join(language(&call.headers), &token, &qr_modules)))
 }
 
-/// `GET /ui/vendor-data?from=`: downloads the script with which cloud-init installs a node and joins it.
+/// `GET /ui/vendor-data?from=&checksum=`: downloads the script with which cloud-init installs a node and joins it.
 pub(crate) fn vendor_data(call: &RequestContext) -> Result<Reply, ApiError> {
     const TEMPLATE: &str = include_str!("../../../../cross/packaging/vendor-data.sh");
     let token = call.join_token()?;
@@ -80,11 +80,24 @@ pub(crate) fn vendor_data(call: &RequestContext) -> Result<Reply, ApiError> {
             "from must be the URL of a release's directory, such as https://example.org/bramble";
         return Err(ApiError::Argument(hint.into()));
     }
-    let script = TEMPLATE.replacen("token=''", &format!("token='{token}'"), 1).replacen(
-        "@BASE_URL@",
-        from,
-        1,
-    );
+    let checksum = call
+        .query
+        .get("checksum")
+        .and_then(|line| line.split_whitespace().next())
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    let is_sha256 = checksum.len() == 64 && checksum.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_unneeded = from.is_empty() && checksum.is_empty();
+    if !is_sha256 && !is_unneeded {
+        return Err(ApiError::Argument(
+            "checksum must be the output of `sha256sum SHA256SUMS` in the release's directory"
+                .into(),
+        ));
+    }
+    let script = TEMPLATE
+        .replacen("@CHECKSUM@", &checksum, 1)
+        .replacen("token=''", &format!("token='{token}'"), 1)
+        .replacen("@BASE_URL@", from, 1);
     let mut response =
         reply::typed(StatusCode::OK, "application/octet-stream", script.into_bytes());
     let name = HeaderValue::from_static("attachment; filename=\"vendor-data\"");
