@@ -71,8 +71,8 @@ enum Command {
     /// The node becomes the only master, with the apps, secrets and settings from the backup. The
     /// other masters must run `bramble reset-identity`, which keeps their volumes, before they rejoin.
     ///
-    /// Agents reconnect automatically, unless a master was removed after the backup was taken,
-    /// which rotates the CA. In that case, run `bramble reset-identity` on each agent and rejoin it
+    /// Agents reconnect automatically, unless the keys were rotated after the backup was taken, as
+    /// by the removal of a master. In that case, run `bramble reset-identity` on each agent and rejoin it
     /// with the token.
     #[command(mut_args(config::hide_runtime_flags))]
     Restore(Box<NodeRestoreArgs>),

@@ -30,12 +30,12 @@ pub const GROUPS: [(&str, &str, &str); 4] = [
     (
         "Objects",
         "app job node image volume network secret user backup",
-        "pod deployment framework role certificate kv",
+        "pod deployment framework role grant certificate kv",
     ),
     (
         "Cluster",
         "up down status doctor settings login",
-        "logout token ca restore os master agent cluster haproxy completion version commands uninstall",
+        "logout token key ca restore os master agent cluster haproxy completion version commands uninstall",
     ),
     (
         "Troubleshooting",

@@ -66,6 +66,8 @@ pub enum ArchiveError {
     Unnamed,
     #[error("archive contains {0} unnamed images; a name can only be applied to a single image")]
     AmbiguousName(usize),
+    #[error("{0} runs with the cluster's own secrets, so only an administrator can load it")]
+    ReservedName(String),
     #[error("archive contains no images")]
     Empty,
     #[error(transparent)]
@@ -84,6 +86,8 @@ pub struct Naming {
     pub file: Option<String>,
     /// Whether `name` replaces all names in the archive, which must have one image.
     pub is_exclusive: bool,
+    /// Names that no image may get.
+    pub reserved: Vec<String>,
 }
 
 impl Naming {
@@ -120,6 +124,13 @@ pub fn load_archive(
         return Err(ArchiveError::Empty);
     }
     let archive_images = apply_naming(archive_images, naming, progress)?;
+    let mut names = archive_images.iter().flat_map(|image| &image.names);
+    let is_reserved = |name: &&ImageReference| {
+        naming.reserved.iter().any(|reserved| reserved.parse().ok().as_ref() == Some(*name))
+    };
+    if let Some(name) = names.find(is_reserved) {
+        return Err(ArchiveError::ReservedName(name.to_string()));
+    }
     let mut images = Vec::new();
     for image in &archive_images {
         images.extend(archive.install(image, &host, progress)?);

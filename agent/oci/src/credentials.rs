@@ -97,10 +97,17 @@ pub(crate) fn find(
     entry(&path.display().to_string(), &bytes, hosts)
 }
 
-fn entry(from: &str, config: &[u8], hosts: &[&str]) -> Result<RegistryAuth, CredentialsError> {
-    let from = || from.to_owned();
+/// Returns the registries that the node's file has entries for.
+pub(crate) fn registries(path: &Path) -> Vec<String> {
+    let all = entries("", &std::fs::read(path).unwrap_or_default()).unwrap_or_default();
+    all.keys()
+        .map(|key| host_of(key).replace("index.docker.io", "docker.io").to_ascii_lowercase())
+        .collect()
+}
+
+fn entries(from: &str, config: &[u8]) -> Result<BTreeMap<String, AuthEntry>, CredentialsError> {
     let json_error = |error: serde_json::Error| CredentialsError::Json {
-        from: from(),
+        from: from.into(),
         line: error.line(),
         column: error.column(),
     };
@@ -109,6 +116,12 @@ fn entry(from: &str, config: &[u8], hosts: &[&str]) -> Result<RegistryAuth, Cred
         // The legacy `.dockercfg` format (Docker before 1.7) lists the registries at the top level.
         auths = serde_json::from_slice(config).unwrap_or_default();
     }
+    Ok(auths)
+}
+
+fn entry(from: &str, config: &[u8], hosts: &[&str]) -> Result<RegistryAuth, CredentialsError> {
+    let from = || from.to_owned();
+    let auths = entries(&from(), config)?;
     let entry = auths.iter().find(|(key, _)| hosts.contains(&host_of(key)));
     let Some((key, entry)) = entry else { return Ok(RegistryAuth::Anonymous) };
     let registry = || key.clone();

@@ -552,6 +552,7 @@ fn record(config: &AgentConfig, node_id: &NodeId) -> Result<(AgentRecord, bool),
         reachable: true,
         reach: <_>::default(),
         tunnel: None,
+        registry_logins: Vec::new(),
         storage: None,
         level: bramble_core::level::LEVEL,
     };

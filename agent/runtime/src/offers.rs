@@ -139,6 +139,7 @@ mod tests {
     fn offers() -> Offers {
         Offers::new(
             Agent {
+                registry_logins: Vec::new(),
                 storage: None,
                 level: 0,
                 id: AgentId::new("n1"),

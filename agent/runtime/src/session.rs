@@ -37,6 +37,8 @@ use tokio_util::sync::CancellationToken;
 /// after an outage.
 const REDIAL_MIN: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_secs(2);
+/// Interval between checks of the node's registry credentials.
+const LOGINS_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Reconnect delay after the cluster has rejected this node, which only an operator can fix.
 const REDIAL_REJECTED: Duration = Duration::from_secs(30);
 /// Head start that each address gets before the next address is dialed.
@@ -272,6 +274,7 @@ async fn session(
     session_context.reach.send_replace(agent.reach.clone());
     agent.tunnel = Some(session_context.gateway.tunnel_endpoint().await);
     agent.storage = Some(session_context.streams.volumes.support());
+    agent.registry_logins = session_context.streams.images.registry_logins();
     let opened = connection.0.open_bi().await.map_err(SessionError::Open);
     let (mut send, mut receive) = opened.map_err(classify_error)?;
     let generation = session_context.reconciling.allocated.borrow().generation;
@@ -323,10 +326,16 @@ async fn session(
         reach: detect_address,
         volumes: Some(&streams.volumes),
     };
+    let logins_changed = async {
+        while streams.images.registry_logins() == agent.registry_logins {
+            tokio::time::sleep(LOGINS_POLL_INTERVAL).await;
+        }
+    };
     let mut stream_tasks = JoinSet::new();
     let result = tokio::select! {
         result = messages::exchange_messages(&agent, context, send, receive) => result,
         lost = serve_streams(&connection.0, streams, &mut stream_tasks) => Err(SessionError::Lost(lost)),
+        () = logins_changed => Err(SessionError::Changed),
         () = wait_for_silence(&connection.0) => Err(SessionError::Silent),
         leader = directory.next_leader(link.peer.as_ref().map(|peer| &peer.node_id)) => {
             Err(SessionError::Elected(leader))

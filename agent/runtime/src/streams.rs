@@ -146,7 +146,7 @@ impl Streams {
                 write_frame(send, &StreamReply::Ready).await?;
                 images::load(&self.images, receive, &Naming::default(), send).await
             }
-            StreamRequest::LoadNamed { name, file } => {
+            StreamRequest::LoadNamed { name, file, reserved } => {
                 // The user of one group must not replace the images of others.
                 let is_exclusive =
                     name.as_deref().and_then(bramble_core::model::project_of_image).is_some();
@@ -162,6 +162,7 @@ impl Streams {
                 let naming = Naming {
                     name,
                     is_exclusive,
+                    reserved,
                     file: file.as_deref().and_then(Naming::from_file_name),
                 };
                 write_frame(send, &StreamReply::Ready).await?;

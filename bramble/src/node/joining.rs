@@ -8,7 +8,8 @@ use bramble_client::signals::ShutdownSignals;
 use bramble_core::model::NodeRole;
 use bramble_master::membership::bootstrap::{self, Keys};
 use bramble_net::{
-    Identity, JoinError, JoinToken, JoiningNode, NodeKey, cluster_id_of, join, peer_of, short_ca,
+    Identity, JoinError, JoinToken, JoiningNode, NodeKey, cluster_id_of, join, join_from, peer_of,
+    short_ca,
 };
 use bramble_storage::write_private;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -171,7 +172,11 @@ pub async fn request_admission(
         let masters = finder.directory().masters();
         let attempt = async |index: u32, address| {
             tokio::time::sleep(ATTEMPT_STAGGER * index).await;
-            (address, join(address, token, joining_node).await)
+            let joined = match finder.join_endpoint() {
+                Some(endpoint) => join_from(endpoint, address, token, joining_node).await,
+                None => join(address, token, joining_node).await,
+            };
+            (address, joined)
         };
         let attempts = (0..).zip(&masters).map(|(index, (_, address))| attempt(index, *address));
         let mut attempts: FuturesUnordered<_> = attempts.collect();
@@ -206,7 +211,11 @@ pub async fn request_admission(
         finder.record_round();
         // A bootstrap candidate does not have to join, and logs its own progress.
         if !may_bootstrap {
-            if masters.is_empty() && !finder.has_mdns() && config.join.is_none() {
+            if masters.is_empty()
+                && !finder.has_mdns()
+                && config.join.is_none()
+                && !token.is_restricted
+            {
                 bail!("no master is known and mDNS is unavailable. Use --join HOST:PORT");
             }
             progress.log(masters.is_empty(), ca_mismatch && !found_cluster);

@@ -399,7 +399,7 @@ impl Master {
                 tokio::spawn(self.stop.clone().run_until_cancelled_owned(serving));
             }
             Alpn::Peer => {
-                link.connection.close(1u32.into(), b"this node does not answer that yet");
+                tokio::spawn(self.dispatcher.clone().relay_images(link));
             }
         }
     }
@@ -411,7 +411,7 @@ impl Master {
 
     /// Returns the join token, if this master has it yet.
     pub fn token(&self) -> Option<JoinToken> {
-        self.ca.token().ok()
+        self.ca.token().ok().filter(|_| !self.store.read(State::is_rotation_due))
     }
 
     /// Returns the cluster's settings for a node, once this master has them.
@@ -436,6 +436,10 @@ impl Master {
     /// Returns the reason if the master cannot continue and the process should restart.
     pub async fn failed(&self) -> String {
         self.consensus.failed().await
+    }
+
+    pub fn record_stop(&self, name: &str) {
+        self.peer_server.journal.record(Record::new(Activity::NodeStopped).on(name));
     }
 
     /// Transfers leadership, stops the API, ends every session and releases the log.

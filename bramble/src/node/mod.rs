@@ -18,6 +18,7 @@ mod offline;
 mod peer_finder;
 mod relay;
 mod reset_identity;
+mod restricted;
 mod run_marker;
 mod uninstall;
 mod waiting;
@@ -98,6 +99,11 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     reset_identity::check(&config.data_dir)?;
     key_files::repair(&config.data_dir);
     api_port::restore(&mut config);
+    let is_restricted = restricted::is_restricted(&config);
+    let role = if is_restricted && role == NodeRole::Full { NodeRole::Agent } else { role };
+    if is_restricted {
+        restricted::close_api(&mut config);
+    }
     // Bind the ports first, so that a conflict is detected before anything is written.
     let agents = Arc::new(OnceLock::new());
     let mut api = api_config(&config, agents.clone())?;
@@ -113,16 +119,22 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let endpoint = Arc::new(endpoint(port, &key)?);
     let quic = endpoint.local_addr().context("failed to read the cluster port")?;
     let directory = Arc::new(Directory::default());
+    if is_restricted {
+        restricted::follow_callers(&endpoint, &key, directory.clone())?;
+    }
     let peer_cache = config.data_dir.join("masters-seen");
     let bootstrapper = bootstrap::prepare(&config, role)?;
     let cluster = bootstrapper.as_ref().and_then(Bootstrapper::cluster_id);
     let seed = config.join.as_deref();
     let is_trial = !config.isolation.has_containers();
-    let finder = if is_trial {
+    let mut finder = if is_trial {
         PeerFinder::disabled(directory.clone())
     } else {
         PeerFinder::start(seed, &peer_cache, directory.clone(), cluster, quic).await?
     };
+    if is_restricted {
+        finder.join_from(endpoint.clone());
+    }
     let admission = async {
         match bootstrapper {
             Some(bootstrapper) => {
@@ -227,7 +239,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     bootstrap::consume(&config, &announcement.cluster);
     let announcement_guard = finder.announce(announcement).await;
     // On other operating systems, another mDNS responder announces the hostname.
-    let web_ui_announcement = if streams::runs_from_image() {
+    let web_ui_announcement = if streams::runs_from_image() && !is_restricted {
         finder.announce_web_ui(&config.name, http).await
     } else {
         None
@@ -272,6 +284,9 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
             Ok(())
         }
     };
+    if let (Some(master), Ok(())) = (&master, &result) {
+        master.record_stop(&config.name);
+    }
     drop((announcement_guard, web_ui_announcement));
     if let Some(relay) = relay {
         relay.stop().await;
@@ -334,13 +349,29 @@ struct Components {
 /// Accepts links from other nodes and dispatches each to its component.
 async fn accept_links(endpoint: Arc<Endpoint>, directory: Arc<Directory>, components: Components) {
     let Components { master, agent, system, is_trial } = components;
+    let own_id = endpoint.identity().map(|identity| identity.key.node_id());
     while let Some(link) = endpoint.accept().await {
+        if link.peer.is_some() {
+            tokio::spawn(endpoint.clone().close_when_untrusted(link.connection.clone()));
+        }
         match (&master, link.alpn) {
             (_, Alpn::Join) if is_trial => {
                 link.connection.close(1u32.into(), b"a trial node cannot be joined")
             }
             (_, Alpn::Peer) if is_removed(&directory, &link) => {
                 link.connection.close(1u32.into(), CloseReason::Removed.reason().as_bytes());
+            }
+            (_, Alpn::Peer)
+                if link.peer.as_ref().is_some_and(|peer| {
+                    peer.is_restricted && Some(&peer.node_id) != own_id.as_ref()
+                }) =>
+            {
+                match &master {
+                    Some(master) => master.handle_link(link).await,
+                    None => link
+                        .connection
+                        .close(1u32.into(), b"a restricted agent must ask the leader"),
+                }
             }
             (_, Alpn::Peer) if agent.get().is_some() => {
                 let agent = agent.get().cloned();

@@ -219,8 +219,8 @@ async fn lock_leaderless_master(
 /// and has no record of the rotation.
 fn agents_notice(agents: &[String]) -> String {
     format!(
-        "agents that can reconnect automatically: {}\nif a master was removed (node rm) \
-         after the backup was taken, the CA was rotated: run `bramble reset-identity --yes` \
+        "agents that can reconnect automatically: {}\nif the keys were rotated after the backup was taken \
+         (by key rotate, node rm, recover or another restore), run `bramble reset-identity --yes` \
          on each agent and rejoin it with the token from `bramble token`\n",
         agents.join(", ")
     )
@@ -234,7 +234,8 @@ fn removed_masters_notice(removed: &[(NodeId, String)]) -> String {
     let names: Vec<&str> = removed.iter().map(|(_, name)| name.as_str()).collect();
     format!(
         "removed masters: {}\nrun `bramble reset-identity` on each before it rejoins, which keeps its \
-         volumes. Never start one with its old identity while this cluster exists\n",
+         volumes. Never start one with its old identity while this cluster exists\nthe next start rotates the CA, the data key \
+         and the join token. If a master or its disk may be in other hands, then run `bramble node rm NAME --lost`\n",
         names.join(", ")
     )
 }

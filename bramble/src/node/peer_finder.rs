@@ -24,6 +24,8 @@ const RESOLVE_REFRESH: Duration = Duration::from_secs(60);
 
 /// Keeps the peer directory up to date until dropped.
 pub struct PeerFinder {
+    /// Set if a master may be reachable only from this port.
+    join_endpoint: Option<Arc<bramble_net::Endpoint>>,
     directory: Arc<Directory>,
     /// Set once this node belongs to a cluster: nodes of other clusters are then ignored.
     cluster: Arc<OnceLock<String>>,
@@ -42,6 +44,14 @@ pub struct ProbeResults {
 }
 
 impl PeerFinder {
+    pub fn join_from(&mut self, endpoint: Arc<bramble_net::Endpoint>) {
+        self.join_endpoint = Some(endpoint);
+    }
+
+    pub fn join_endpoint(&self) -> Option<&bramble_net::Endpoint> {
+        self.join_endpoint.as_deref()
+    }
+
     /// Starts discovery from `seed` (`HOST:PORT`) and the addresses in `peer_cache`. If `cluster`
     /// is known, nodes of other clusters are ignored.
     ///
@@ -104,12 +114,13 @@ impl PeerFinder {
             }
         }
         let probes = watch::Sender::default();
-        Ok(Self { directory, cluster, discovery, tasks, probes })
+        Ok(Self { join_endpoint: None, directory, cluster, discovery, tasks, probes })
     }
 
     /// Returns a finder that neither looks for other nodes nor announces this one.
     pub fn disabled(directory: Arc<Directory>) -> Self {
         Self {
+            join_endpoint: None,
             directory,
             cluster: Arc::default(),
             discovery: None,

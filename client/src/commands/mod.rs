@@ -192,8 +192,14 @@ pub enum ClientCommand {
         after_help = "Examples:\n  bramble settings\n  bramble settings dropout-tolerance=30s\n  bramble settings cluster-address=192.168.1.250\n  bramble settings webhook=https://chat.example.com/hooks/KEY"
     )]
     Settings(cluster::settings::SettingsArgs),
-    /// Print or rotate the join token
+    /// Print or rotate the join token, or create an agent token
     Token(cluster::members::TokenArgs),
+    /// Rotate the cluster's keys
+    #[command(subcommand, alias = "keys")]
+    Key(cluster::keys::KeyCommand),
+    /// Manage what the role deploy may use in a group
+    #[command(subcommand)]
+    Grant(access::grant::GrantCommand),
     /// Collect diagnostics into an archive, excluding secrets
     #[command(name = "support-bundle")]
     Support(diagnostics::support::SupportArgs),
@@ -279,6 +285,10 @@ async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) 
         ClientCommand::Volume(args) => data::volumes::run(client, global, args).await,
         ClientCommand::Kv(args) => data::kv::run(client, global, args).await,
         ClientCommand::Inspect(args) => workloads::inspect::run(client, args).await,
+        ClientCommand::Key(cluster::keys::KeyCommand::Rotate) => {
+            cluster::keys::rotate(client, global, None).await
+        }
+        ClientCommand::Grant(command) => access::grant::run(client, global, command).await,
         ClientCommand::Token(args) => cluster::members::token(client, global, args).await,
     }
 }

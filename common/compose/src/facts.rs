@@ -75,7 +75,10 @@ fn node(agent: &AgentView) -> NodeFacts {
     let is_shared = agent.roles.is_empty() || agent.roles.iter().any(|role| role == ROLE_ANY);
     NodeFacts {
         name: agent.name.clone(),
-        is_available: agent.reachable && agent.drain.is_none() && is_shared,
+        is_available: agent.reachable
+            && agent.drain.is_none()
+            && is_shared
+            && agent.restriction.is_none(),
         allows_host_paths: agent.host_volumes,
     }
 }

@@ -110,3 +110,10 @@ pub const CORRECTED_DATES: Feature = Feature(12);
 pub const JOURNAL: Feature = Feature(12);
 /// An agent reads the logs of all of an app's tasks, including exited ones.
 pub const APP_LOGS: Feature = Feature(12);
+/// Keys rotate on request, masters retain earlier CAs for members that were offline, and API tokens record
+/// the token that created them.
+pub const KEY_ROTATION: Feature = Feature(12);
+/// The role `deploy` and its grants. Agents report the registries for which they have credentials.
+pub const DEPLOY_ROLE: Feature = Feature(12);
+/// Restricted agents and their tokens.
+pub const RESTRICTED_AGENTS: Feature = Feature(12);

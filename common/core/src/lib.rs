@@ -7,6 +7,7 @@
 //! because replicas with different word sizes must agree.
 
 pub mod alerts;
+pub mod allowlist;
 pub mod autopilot;
 pub mod backup;
 pub mod changes;

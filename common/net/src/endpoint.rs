@@ -5,11 +5,13 @@
 
 mod trust_store;
 
+pub use trust_store::MasterTrust;
+
 use super::close_reason::CloseReason;
 use super::pki::certificate::{CertificateError, Peer, peer_of};
 use super::pki::identity::{Identity, IdentityError};
 use super::port::Port;
-use super::tls::{self, NodeTrustStore, SERVER_NAME, TlsError, Trust};
+use super::tls::{self, NodeTrustStore, TlsError, Trust};
 use super::transport;
 use bramble_core::model::NodeId;
 use bramble_protocol::heartbeat::Heartbeat;
@@ -189,6 +191,9 @@ pub struct Endpoint {
     /// Held while the trust store or the identity is updated and saved, because both the node's
     /// master and its agent can update them.
     trust_update: parking_lot::Mutex<()>,
+    /// Notified when this node has changed to another CA.
+    renewed: watch::Sender<()>,
+    last_caller: watch::Sender<Option<SocketAddr>>,
     /// Directory in which a renewed identity is stored.
     directory: OnceLock<PathBuf>,
 }
@@ -240,7 +245,13 @@ impl Endpoint {
             .map_err(EndpointError::Socket)?;
         let (sender, ready) = mpsc::channel(READY_LINKS_MAX);
         let loopback_server = watch::Sender::new(None);
-        let acceptor = tokio::spawn(accept_loop(quic.clone(), loopback_server.subscribe(), sender));
+        let last_caller = watch::Sender::new(None);
+        let acceptor = tokio::spawn(accept_loop(
+            quic.clone(),
+            loopback_server.subscribe(),
+            sender,
+            last_caller.clone(),
+        ));
         let endpoint = Endpoint {
             quic,
             options,
@@ -253,6 +264,8 @@ impl Endpoint {
             dismissal: watch::Sender::new(None),
             trust_store: RwLock::default(),
             trust_update: parking_lot::Mutex::default(),
+            renewed: watch::Sender::default(),
+            last_caller,
             directory: OnceLock::new(),
         };
         if let Some(identity) = identity {
@@ -356,6 +369,11 @@ impl Endpoint {
         self.dial(addr, Alpn::Join, config, None).await
     }
 
+    /// Reports the address of each host that attempts a handshake, whether or not it is trusted.
+    pub fn callers(&self) -> watch::Receiver<Option<SocketAddr>> {
+        self.last_caller.subscribe()
+    }
+
     /// Returns the next incoming link, or `None` once the endpoint is closed.
     pub async fn accept(&self) -> Option<Link> {
         self.ready.lock().await.recv().await
@@ -386,9 +404,12 @@ impl Endpoint {
         config: quinn::ClientConfig,
         expected_node: Option<&NodeId>,
     ) -> Result<Link, EndpointError> {
+        let configs = self.identity.read().clone().filter(|_| alpn != Alpn::Join);
+        let server_name =
+            tls::server_name(configs.as_ref().map(|configs| &configs.identity.ca[..]));
         let connecting = self
             .quic
-            .connect_with(config, addr, SERVER_NAME)
+            .connect_with(config, addr, &server_name)
             .map_err(|source| EndpointError::Dial { addr, source })?;
         let connection = tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting)
             .await
@@ -434,6 +455,7 @@ async fn accept_loop(
     quic: quinn::Endpoint,
     loopback_server: watch::Receiver<Option<Arc<quinn::ServerConfig>>>,
     ready: mpsc::Sender<Link>,
+    last_caller: watch::Sender<Option<SocketAddr>>,
 ) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let joins = Arc::new(Semaphore::new(JOINS_MAX));
@@ -449,6 +471,7 @@ async fn accept_loop(
             continue;
         }
         let (ready, joins) = (ready.clone(), joins.clone());
+        let last_caller = last_caller.clone();
         let addr = incoming.remote_address();
         let for_loopback = loopback_server.borrow().clone();
         let connecting = match (transport::Path::to(addr), for_loopback) {
@@ -456,7 +479,16 @@ async fn accept_loop(
             _ => incoming.accept(),
         };
         tokio::spawn(async move {
-            match accept_link(connecting, addr, joins).await {
+            let accepted = accept_link(connecting, addr, joins).await;
+            // A forged sender never responds.
+            if !matches!(
+                accepted,
+                Err(EndpointError::TimedOut { .. }
+                    | EndpointError::Handshake { source: ConnectionError::TimedOut, .. })
+            ) {
+                last_caller.send_replace(Some(addr));
+            }
+            match accepted {
                 // Sending fails only if the endpoint is closed, in which case the link is not
                 // needed.
                 Ok(link) => drop(ready.send(link).await),

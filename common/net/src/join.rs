@@ -186,11 +186,20 @@ pub async fn join(
     joining_node: JoiningNode<'_>,
 ) -> Result<JoinResult, JoinError> {
     let endpoint = anonymous_endpoint(addr).map_err(JoinError::Connect)?;
-    let outcome =
-        tokio::time::timeout(JOIN_TIMEOUT, send_join_request(&endpoint, addr, token, joining_node))
-            .await;
+    let outcome = join_from(&endpoint, addr, token, joining_node).await;
     endpoint.close().await;
-    outcome.map_err(|_| JoinError::TimedOut)?
+    outcome
+}
+
+/// Like [`join`], from the port to which a master behind NAT has opened a path.
+pub async fn join_from(
+    endpoint: &Endpoint,
+    addr: SocketAddr,
+    token: &JoinToken,
+    joining_node: JoiningNode<'_>,
+) -> Result<JoinResult, JoinError> {
+    let request = send_join_request(endpoint, addr, token, joining_node);
+    tokio::time::timeout(JOIN_TIMEOUT, request).await.map_err(|_| JoinError::TimedOut)?
 }
 
 /// Returns whether a master of the cluster with this CA certificate responds at `addr`.

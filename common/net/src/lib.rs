@@ -35,12 +35,12 @@ pub use discovery::{
     Announcement, AnnouncementGuard, BootstrapCandidate, BootstrapCandidates, Browse,
     DiscoveredNode, Discovery, DiscoveryError,
 };
-pub use endpoint::{Alpn, Endpoint, EndpointError, EndpointOptions, Link, issued_by};
+pub use endpoint::{Alpn, Endpoint, EndpointError, EndpointOptions, Link, MasterTrust, issued_by};
 pub use forward::{WildcardUdpSocket, forward_tcp, forward_udp, listen_at};
 pub use http_client::{Trust, certificate_valid_from, http_client};
 pub use join::{
     Admit, AdmitFuture, Admitted, Candidate, JoinError, JoinResult, JoiningNode, Refusal,
-    is_master_at, join, serve_join,
+    is_master_at, join, join_from, serve_join,
 };
 pub use kernel::cluster_address;
 pub use kernel::conntrack::{Flow, delete_flows, delete_flows_where};

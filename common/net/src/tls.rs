@@ -5,9 +5,15 @@
 //! because a Raspberry Pi does not know the time at boot and a cluster may be powered off for
 //! months.
 
+mod resolver;
+
+pub use resolver::RetiredCertificates;
+pub(super) use resolver::server_name;
+
 use super::pki::certificate::peer_of;
 use super::pki::identity::Identity;
 use bramble_core::model::NodeId;
+use resolver::CertificateResolver;
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
@@ -15,6 +21,7 @@ use rustls::crypto::{CryptoProvider, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate};
+use rustls::sign::CertifiedKey;
 use rustls::time_provider::TimeProvider;
 use rustls::version::TLS13;
 use rustls::{
@@ -22,7 +29,7 @@ use rustls::{
     SignatureScheme,
 };
 use sha2::{Digest, Sha256};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
@@ -30,9 +37,6 @@ use thiserror::Error;
 /// The fixed time at which certificates are verified: 2000-01-01, which is within every
 /// certificate's validity period.
 const VERIFY_AT_UNIX_S: u64 = 946_684_800;
-/// The server name (SNI) that every client sends. It appears in no certificate and is never
-/// checked.
-pub(super) const SERVER_NAME: &str = "node.bramble.internal";
 
 #[derive(Debug, Error)]
 pub enum TlsError {
@@ -54,10 +58,15 @@ pub(super) struct NodeTrustStore {
     /// Masters pinned by key. A master that authenticates with a pinned key is trusted regardless
     /// of which CA certified it, because the CA may have been replaced while this node was offline.
     pub pinned: BTreeSet<NodeId>,
+    /// Agents that a master knows by key, for the same reason, and whether each is restricted.
+    pub agents: BTreeMap<NodeId, bool>,
+    /// Removed nodes, which complete a handshake only to be notified of their removal or to leave Raft.
+    pub removed: BTreeSet<NodeId>,
+    pub retired: RetiredCertificates,
 }
 
 impl NodeTrustStore {
-    fn verify(&self, end_entity: &CertificateDer<'_>) -> Result<(), Error> {
+    pub fn verify(&self, end_entity: &CertificateDer<'_>) -> Result<(), Error> {
         let mut last_error = Error::InvalidCertificate(CertificateError::UnknownIssuer);
         for ca in &self.cas {
             match verify_chain(end_entity, &roots_of(ca)?) {
@@ -69,6 +78,13 @@ impl NodeTrustStore {
         // private key.
         match peer_of(end_entity) {
             Ok(peer) if peer.is_master() && self.pinned.contains(&peer.node_id) => Ok(()),
+            Ok(peer)
+                if !peer.is_master()
+                    && self.agents.get(&peer.node_id) == Some(&peer.is_restricted) =>
+            {
+                Ok(())
+            }
+            Ok(peer) if self.removed.contains(&peer.node_id) => Ok(()),
             _ => Err(last_error),
         }
     }
@@ -295,13 +311,15 @@ pub(super) fn server_config(
     alpns: &[&[u8]],
 ) -> Result<Arc<quinn::crypto::rustls::QuicServerConfig>, TlsError> {
     let provider = provider();
+    let current = CertifiedKey::from_der(chain(identity), private_key(identity).into(), &provider);
+    let resolver =
+        CertificateResolver::new(current.map_err(TlsError::Configure)?, &trust_store.retired);
     let verifier = Arc::new(ClientVerifier { trust_store, provider: provider.clone() });
     let mut config = rustls::ServerConfig::builder_with_details(provider, Arc::new(FixedClock))
         .with_protocol_versions(&[&TLS13])
         .map_err(TlsError::Configure)?
         .with_client_cert_verifier(verifier)
-        .with_single_cert(chain(identity), private_key(identity).into())
-        .map_err(TlsError::Configure)?;
+        .with_cert_resolver(Arc::new(resolver));
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.alpn_protocols = alpns.iter().map(|alpn| alpn.to_vec()).collect();

@@ -15,6 +15,7 @@ pub const SINGLE_FILE: &str = ".bramble-single-file";
 
 /// The prefix of the secrets that the scheduled backup uses.
 pub const SECRETS_PREFIX: &str = "bramble-backup/";
+pub const DEFAULT_IMAGE: &str = "restic/restic:0.18.1";
 
 /// Lists the data that was saved with the state. The field names are part of the backup format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -99,6 +99,8 @@ pub struct AlertKey {
 #[serde(rename_all = "kebab-case")]
 pub enum Activity {
     NodeStarted(NodeStart),
+    /// A master was stopped on request.
+    NodeStopped,
     NodeJoined,
     NodeRemoved,
     NodeOffline,
@@ -106,6 +108,7 @@ pub enum Activity {
     DrainStarted,
     DrainEnded,
     LeaderElected,
+    KeysRotated,
     /// The date has jumped on a master, which has misdated its entries from the cluster time `wrong_since` on.
     DateChanged {
         from: Time,
@@ -154,6 +157,7 @@ pub enum Activity {
         before: u32,
         after: u32,
     },
+    Restarted,
     RolledBack,
     Deleted,
     /// Any other change, or a sensitive read. There is no status if the client did not wait for it.

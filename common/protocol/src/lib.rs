@@ -33,7 +33,7 @@ pub const HTTPS_CA_SECRET: &str = "https-authority";
 /// Name of the secret with the setup code for creating the first user.
 pub const FIRST_USER_CODE: &str = "first-user-code";
 
-/// Placeholder host name for the API certificate that all nodes share.
+/// Placeholder host name for a node's own API certificate.
 pub const API_HOST: &str = "";
 
 /// Precedes a host whose certificate the API serves to clients that ask for that name.
@@ -53,7 +53,9 @@ pub const ACME_DNS: &str = "acme-dns";
 /// Name of the secret with the history of ACME orders.
 pub const ACME_ORDERS: &str = "acme-orders";
 
-/// Whether a secret belongs to the cluster itself. Only administrators may change or mount one.
+pub const ACME_CERTIFICATE_PREFIX: &str = "acme-certificate/";
+
+/// Whether a secret belongs to the cluster itself.
 pub fn is_cluster_secret(name: &str) -> bool {
     [HTTPS_CA_SECRET, FIRST_USER_CODE, ACME_ACCOUNT, ACME_DNS, ACME_ORDERS].contains(&name)
         || name.starts_with(backup::SECRETS_PREFIX)
@@ -61,10 +63,15 @@ pub fn is_cluster_secret(name: &str) -> bool {
         || bramble_core::model::is_contents_secret(name)
 }
 
+/// Whether only administrators may change or mount a secret.
+pub fn is_admin_secret(name: &str) -> bool {
+    is_cluster_secret(name) || name.starts_with(ACME_CERTIFICATE_PREFIX)
+}
+
 /// Returns the name of the secret that holds a host's ACME certificate.
 pub fn acme_certificate_secret(host: &str) -> String {
     // Names of secrets cannot contain `*`.
-    format!("acme-certificate/{}", host.replace('*', "_"))
+    format!("{ACME_CERTIFICATE_PREFIX}{}", host.replace('*', "_"))
 }
 
 /// The file in a node's run directory with its agent's current alerts, as CBOR. `bramble doctor`

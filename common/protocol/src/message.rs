@@ -72,6 +72,8 @@ pub enum ToMaster {
     Statuses(Vec<TaskStatus>),
     /// A delta did not match the agent's last assignment set, so the agent requests a full set.
     Resync,
+    /// The agent has stored its certificate from this CA.
+    Renewed { ca: Vec<u8> },
     /// The data of these volumes has been removed.
     VolumesRemoved(Vec<VolumeId>),
     /// Sent only after [`ToAgent::Volumes`], which shows that the leader supports it.
@@ -170,6 +172,9 @@ pub enum ToAgent {
     Identity {
         certificate: Vec<u8>,
         ca: Vec<u8>,
+        /// Requests [`ToMaster::Renewed`].
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        confirm: bool,
     },
 }
 
@@ -441,7 +446,13 @@ pub enum StreamRequest {
     StageOs,
     /// Like [`StreamRequest::LoadImage`], with fallback names for unnamed images: `name` from the
     /// user and `file` from the archive's file name. Older agents do not support this request.
-    LoadNamed { name: Option<String>, file: Option<String> },
+    LoadNamed {
+        name: Option<String>,
+        file: Option<String>,
+        /// The load fails if an image would get one of these names.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        reserved: Vec<String>,
+    },
     /// Removes images by reference. The reply is followed by one `Vec<String>` frame with the
     /// references that existed. Older agents do not support this request.
     RemoveImages { references: Vec<String> },

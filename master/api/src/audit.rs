@@ -42,9 +42,14 @@ pub(crate) struct AuditNotes(Arc<Mutex<Notes>>);
 struct Notes {
     names: Vec<String>,
     has_deployed: bool,
+    is_rollback: bool,
 }
 
 impl AuditNotes {
+    pub(crate) fn mark_rollback(&self) {
+        self.0.lock().is_rollback = true;
+    }
+
     /// Names an object that the path does not show.
     pub(crate) fn mention(&self, name: &str) {
         self.0.lock().names.push(name.into());
@@ -113,15 +118,17 @@ pub(crate) fn record_deployments(call: &RequestContext, events: &[Event]) {
     for event in events {
         let Event::DeploymentStarted { deployment, .. } = event else { continue };
         let actor = actor(call);
+        let is_rollback = deployment.rollback_of.is_some() || call.audit.0.lock().is_rollback;
         for id in deployment.affected() {
             let activity =
                 match (deployment.original.apps.get(&id), deployment.target.apps.get(&id)) {
-                    _ if deployment.rollback_of.is_some() => Activity::RolledBack,
+                    _ if is_rollback => Activity::RolledBack,
                     (Some(old), Some(new))
                         if old.instances != new.instances && old.has_config_of(new) =>
                     {
                         Activity::Scaled { before: old.instances, after: new.instances }
                     }
+                    (Some(old), Some(new)) if old.has_config_of(new) => Activity::Restarted,
                     (_, Some(_)) => Activity::Deployed,
                     (_, None) => Activity::Deleted,
                 };

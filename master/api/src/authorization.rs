@@ -3,6 +3,12 @@
 //! Each endpoint declares the permission that it requires. Reads are filtered to the user's groups.
 //! Writes are authorized by their command, which identifies every app that it affects.
 
+mod confinement;
+mod restricted_agent;
+mod system;
+
+pub(crate) use restricted_agent::RestrictedAgent;
+
 use super::access::Peer;
 use super::call::RequestContext;
 use super::endpoint::RouteMatch;
@@ -17,8 +23,10 @@ use bramble_core::model::{
     LABEL_REPLICATION, Permissions, Role, SpaceId, State, TaskId, VolumeId, is_contents_secret,
     role_at,
 };
-use bramble_protocol::is_cluster_secret;
+use bramble_protocol::is_admin_secret;
 use bramble_protocol::operations::Requirement;
+use confinement::Confinement;
+use std::collections::BTreeSet;
 
 /// The scope of resources that belong to no group.
 const CLUSTER_SCOPE: &str = "/";
@@ -117,7 +125,7 @@ fn decide(requirement: Requirement, target: &RouteMatch, rights: &Permissions) -
         Requirement::View => Decision::Filtered,
         Requirement::ViewAll => require(Role::View, CLUSTER_SCOPE.into()),
         Requirement::Own => Decision::Allowed,
-        Requirement::Change if rights.values().max() >= Some(&Role::Operate) => Decision::ByCommand,
+        Requirement::Change if rights.values().max() >= Some(&Role::Deploy) => Decision::ByCommand,
         Requirement::Change => Decision::Denied(Role::Operate, "the affected group".into()),
         // Task names can be abbreviated, and must not match other groups' tasks.
         Requirement::Operate if target.resource.path.contains("{task+}") => {
@@ -159,15 +167,37 @@ pub(super) fn permit(call: &RequestContext, command: &Command) -> Result<(), Api
     if role_at(&login.permissions, CLUSTER_SCOPE) >= Some(Role::Admin) {
         return Ok(());
     }
-    let affected = call.api().store.read(|state| affected_paths(state, command));
-    affected.iter().try_for_each(|path| permit_path(login, path))?;
-    if call.api().store.read(|state| defines_docker_socket(state, command)) {
-        permit_docker_socket(login)?;
+    call.shared.api.store.read(|state| {
+        let confinement = Confinement { state, login };
+        affected_paths(&confinement, command)
+            .iter()
+            .try_for_each(|path| permit_path(login, path))?;
+        confinement.command(command)?;
+        chosen_code(state, command)
+            .into_iter()
+            .try_for_each(|app| permit_code(&confinement, app))?;
+        match denied_network(state, &login.permissions, command) {
+            Some(network) => Err(ApiError::NetworkDenied { user: login.name.clone(), network }),
+            None => Ok(()),
+        }
+    })
+}
+
+/// Checks what a workload receives that needs more than a role for its own group.
+fn permit_code(confinement: &Confinement<'_>, app: &App) -> Result<(), ApiError> {
+    system::admin_secrets(app).try_for_each(|name| permit_path(confinement.login, &name))?;
+    if app.mounts_docker_socket() && !confinement.applies_to(app.id.as_str()) {
+        permit_docker_socket(confinement.login)?;
     }
-    match call.api().store.read(|state| denied_network(state, &login.permissions, command)) {
-        Some(network) => Err(ApiError::NetworkDenied { user: login.name.clone(), network }),
-        None => Ok(()),
-    }
+    Ok(())
+}
+
+/// Checks that the client may have these images looked up with the cluster's credentials.
+pub(super) fn permit_lookups(call: &RequestContext, images: &[String]) -> Result<(), ApiError> {
+    let Some(login) = call.principal.user() else { return Ok(()) };
+    call.shared.api.store.read(|state| {
+        images.iter().try_for_each(|image| Confinement { state, login }.lookup(image))
+    })
 }
 
 /// Requires cluster-wide read access, because the Docker socket exposes every app and its logs.
@@ -177,19 +207,33 @@ fn permit_docker_socket(login: &Login) -> Result<(), ApiError> {
     })
 }
 
-/// Returns whether a command deploys a definition that mounts the Docker socket. Jobs need no check, because
-/// only a user with a role for the whole cluster can define one.
-fn defines_docker_socket(state: &State, command: &Command) -> bool {
-    let (Command::ChangeApps { changes, .. } | Command::ChangeGroup { apps: changes, .. }) =
-        command
-    else {
-        return false;
-    };
-    changes.iter().any(|change| {
-        let current = state.apps.get(change.app_id()).map(|record| &*record.app);
-        let is_changed = |app: &&App| current.is_none_or(|current| !current.has_config_of(app));
-        definition_of(state, change).filter(is_changed).is_some_and(App::mounts_docker_socket)
-    })
+/// Returns the definitions that a command introduces, as opposed to those that it only scales or restarts.
+fn chosen_code<'a>(state: &'a State, command: &'a Command) -> Vec<&'a App> {
+    match command {
+        Command::ChangeApps { changes, .. } | Command::ChangeGroup { apps: changes, .. } => {
+            let is_changed = |app: &&App| {
+                state.apps.get(&app.id).is_none_or(|current| !current.app.has_config_of(app))
+            };
+            changes
+                .iter()
+                .filter_map(|change| definition_of(state, change))
+                .filter(is_changed)
+                .collect()
+        }
+        Command::PutJob { job, .. } => vec![&job.app],
+        Command::RunJob { app: Some(app), .. } => vec![app],
+        _ => Vec::new(),
+    }
+}
+
+/// Returns the image names that the client may neither load nor remove.
+pub(super) fn reserved_images(call: &RequestContext) -> BTreeSet<String> {
+    match call.principal.user() {
+        Some(login) if require_role(login, Role::Admin, CLUSTER_SCOPE).is_err() => {
+            call.shared.api.store.read(system::images)
+        }
+        _ => BTreeSet::new(),
+    }
 }
 
 fn definition_of<'a>(state: &'a State, change: &'a AppChange) -> Option<&'a App> {
@@ -205,7 +249,9 @@ fn definition_of<'a>(state: &'a State, change: &'a AppChange) -> Option<&'a App>
 /// # Errors
 /// The user lacks the permission.
 pub(super) fn permit_name(call: &RequestContext, name: &str) -> Result<(), ApiError> {
-    call.principal.user().map_or(Ok(()), |login| permit_path(login, name))
+    let Some(login) = call.principal.user() else { return Ok(()) };
+    permit_path(login, name)?;
+    call.shared.api.store.read(|state| Confinement { state, login }.inputs(name))
 }
 
 /// Checks that the client has `role` for everything that shares a key space.
@@ -265,8 +311,12 @@ fn joins_orphaned_key_space(state: &State, app: &App) -> bool {
 /// Checks that the user may change `path`: an app or group id (with a leading slash), or a secret
 /// name.
 fn permit_path(login: &Login, path: &str) -> Result<(), ApiError> {
-    if is_cluster_secret(path) {
-        require_role(login, Role::Admin, CLUSTER_SCOPE)
+    if is_admin_secret(path) {
+        require_role(login, Role::Admin, CLUSTER_SCOPE).map_err(|_| ApiError::PermissionDenied {
+            user: login.name.clone(),
+            needed: "admin",
+            place: format!("/, because of the secret {path}"),
+        })
     } else {
         require_role(login, Role::Operate, path)
     }
@@ -279,14 +329,22 @@ fn permit_path(login: &Login, path: &str) -> Result<(), ApiError> {
 pub(super) fn permit_task(call: &RequestContext, task: &TaskId) -> Result<(), ApiError> {
     let Some(login) = call.principal.user() else { return Ok(()) };
     require_role(login, Role::Operate, &app_of(task.as_str()))?;
-    let has_socket = |state: &State| {
-        Some(state.app_of(state.instances.get(&task.instance()?)?)?.mounts_docker_socket())
-    };
-    if call.shared.api.store.read(has_socket) == Some(true) {
-        permit_docker_socket(login)
-    } else {
-        Ok(())
-    }
+    call.shared.api.store.read(|state| {
+        let Some(app) = task.instance().and_then(|id| state.app_of(state.instances.get(&id)?))
+        else {
+            // A node without a leader knows its tasks, but not their definitions.
+            return if role_at(&login.permissions, &app_of(task.as_str())) == Some(Role::Deploy) {
+                Err(ApiError::Forbidden(
+                    "the role deploy needs a current task and a leader for this",
+                ))
+            } else {
+                Ok(())
+            };
+        };
+        let confinement = Confinement { state, login };
+        confinement.apps([app].into_iter().chain(confinement.volume_peers(app)))?;
+        permit_code(&confinement, app)
+    })
 }
 
 /// Returns the path of the app that a task id belongs to.
@@ -298,7 +356,12 @@ pub(super) fn app_of(task: &str) -> String {
 /// The tasks of the backup job have the credentials of the repository, and the data of all volumes.
 fn needed_role(role: Role, path: &str) -> Role {
     let is_backup_job = path == JobName::new(BACKUP_JOB).path().as_str();
-    if is_backup_job && role == Role::Operate { Role::Admin } else { role }
+    match role {
+        Role::Operate if is_backup_job => Role::Admin,
+        // It exists only for groups, and `confinement` limits it there.
+        Role::Operate => Role::Deploy,
+        _ => role,
+    }
 }
 
 fn require_role(login: &Login, role: Role, path: &str) -> Result<(), ApiError> {
@@ -313,7 +376,7 @@ fn require_role(login: &Login, role: Role, path: &str) -> Result<(), ApiError> {
 fn permission_denied(login: &Login, role: Role, path: &str) -> ApiError {
     let needed = match role {
         Role::View => "view",
-        Role::Operate => "operate",
+        Role::Deploy | Role::Operate => "operate",
         Role::Admin => "admin",
     };
     // Jobs and frameworks belong to no group, so only a role for the whole cluster covers them.
@@ -348,7 +411,8 @@ pub(super) fn target_path(target: &RouteMatch) -> String {
 }
 
 /// Returns the paths of all resources that a command changes or reads.
-fn affected_paths(state: &State, command: &Command) -> Vec<String> {
+fn affected_paths(confinement: &Confinement<'_>, command: &Command) -> Vec<String> {
+    let state = confinement.state;
     let deployment_paths = |id: &DeploymentId| match state.deployments.get(id) {
         Some(deployment) => deployment.affected().into_iter().map(|id| id.to_string()).collect(),
         // The state machine rejects the command anyway.
@@ -364,7 +428,7 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
     };
     match command {
         Command::ChangeApps { changes, force, .. } => {
-            let apps = changes.iter().flat_map(|change| paths_of_change(state, change));
+            let apps = changes.iter().flat_map(|change| paths_of_change(confinement, change));
             apps.chain(cancelled_deployment_apps(state, changes, *force)).collect()
         }
         Command::ChangeGroup { groups, apps, force, project, .. } => {
@@ -377,7 +441,7 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
                 }
                 GroupChange::Create { id, .. } | GroupChange::Remove(id) => Some(id.to_string()),
             });
-            let apps_of = apps.iter().flat_map(|change| paths_of_change(state, change));
+            let apps_of = apps.iter().flat_map(|change| paths_of_change(confinement, change));
             let secrets = project.iter().flat_map(|commit| commit.secrets.keys());
             let secrets = secrets.filter(|name| !is_contents_secret(name)).cloned();
             changed
@@ -498,7 +562,8 @@ fn cancelled_deployment_apps(state: &State, changes: &[AppChange], force: bool) 
 }
 
 /// Returns the app's path and the secrets, volumes, keys and hosts that the change newly references.
-fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
+fn paths_of_change(confinement: &Confinement<'_>, change: &AppChange) -> Vec<String> {
+    let state = confinement.state;
     let definition = definition_of(state, change);
     let existing_secrets = state.apps.get(change.app_id()).map(|record| secrets(&record.app));
     let existing_secrets = existing_secrets.unwrap_or_default();
@@ -517,14 +582,10 @@ fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
         .chain(existing)
         .any(|app| app.policy().may_run_frameworks())
         .then(|| CLUSTER_SCOPE.into());
-    [change.app_id().to_string()]
-        .into_iter()
-        .chain(new_secrets)
-        .chain(volumes)
-        .chain(keys)
-        .chain(hosts.map(ToString::to_string))
-        .chain(cluster)
-        .collect()
+    let shared = new_secrets.chain(volumes).chain(hosts.map(ToString::to_string));
+    // The allowlist checks all of these instead, and knows their grants.
+    let shared = shared.filter(|_| !confinement.applies_to(change.app_id().as_str()));
+    [change.app_id().to_string()].into_iter().chain(shared).chain(keys).chain(cluster).collect()
 }
 
 fn secrets(app: &App) -> Vec<String> {
@@ -549,6 +610,7 @@ mod tests {
         let users = [
             rights(&[]),
             rights(&[("/shop", Role::View)]),
+            rights(&[("/shop", Role::Deploy)]),
             rights(&[("/shop", Role::Operate)]),
             rights(&[("/", Role::View)]),
             rights(&[("/", Role::Operate)]),
@@ -575,7 +637,17 @@ mod tests {
                         _ => "-",
                     }
                 });
-                table += &format!("{} {} {}\n", endpoint.method, resource.path, actual.join(" "));
+                let of_agent = match restricted_agent::decide(endpoint) {
+                    Decision::Allowed => "yes",
+                    Decision::ByCommand => "own",
+                    _ => "-",
+                };
+                table += &format!(
+                    "{} {} {} {of_agent}\n",
+                    endpoint.method,
+                    resource.path,
+                    actual.join(" ")
+                );
             }
         }
         let comments = TABLE.lines().filter(|line| line.starts_with('#'));

@@ -103,7 +103,14 @@ async fn handle_request(
 
 async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply, ApiError> {
     // A request without an origin did not come through `listen`, so it gets no permissions.
-    let origin = request.extensions().get::<Origin>().cloned().ok_or(ApiError::NoRoute)?;
+    let mut origin = request.extensions().get::<Origin>().cloned().ok_or(ApiError::NoRoute)?;
+    if let Some(agent) = request.extensions().get::<crate::authorization::RestrictedAgent>() {
+        shared
+            .api
+            .store
+            .read(|state| agent.check(state, request.method(), request.uri().path()))?;
+        (origin.peer, origin.user) = (Peer::Unix, None);
+    }
     if let Some(uri) = endpoint::strip_service_prefix(request.uri()) {
         *request.uri_mut() = uri;
     }

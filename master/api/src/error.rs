@@ -180,6 +180,10 @@ pub(crate) enum ApiError {
     )]
     NetworkDenied { user: String, network: String },
     #[error(
+        "the role deploy does not allow this: {reasons}. An administrator can allow it with: bramble grant create {group} {grants}"
+    )]
+    NotGranted { reasons: String, group: String, grants: String },
+    #[error(
         "changing network-range restarts all tasks on networks ({tasks} at present). To change it \
          anyway, use --force (force=true)"
     )]
@@ -302,6 +306,7 @@ impl ApiError {
             E::TooManyLogins { .. } => StatusCode::TOO_MANY_REQUESTS,
             E::PermissionDenied { .. }
             | E::NetworkDenied { .. }
+            | E::NotGranted { .. }
             | E::Forbidden(_)
             | E::NodeOnly
             | E::SocketOnly

@@ -13,13 +13,18 @@ pub(super) fn denied_network(
     rights: &Permissions,
     command: &Command,
 ) -> Option<String> {
-    let may_operate = |path: &str| role_at(rights, path) >= Some(Role::Operate);
+    let may_operate = |path: &str| role_at(rights, path) >= Some(Role::Deploy);
     if may_operate("/") {
         return None;
     }
+    let has_allowlist = |app: &App| role_at(rights, app.id.as_str()) == Some(Role::Deploy);
     let requested: BTreeSet<String> = match command {
         Command::RemoveNetwork { name } => [name.clone()].into(),
-        _ => started(state, command).into_iter().flat_map(|app| newly_joined(state, app)).collect(),
+        _ => started(state, command)
+            .into_iter()
+            .filter(|app| !has_allowlist(app))
+            .flat_map(|app| newly_joined(state, app))
+            .collect(),
     };
     if requested.is_empty() {
         return None;

@@ -24,9 +24,11 @@ fn permission(endpoint: &Endpoint) -> &'static str {
         }
         Requirement::ViewAll => "Requires the view role for the whole cluster.",
         Requirement::Own => "Available to every user.",
-        Requirement::Change => "Requires the operate role for everything that the request changes.",
+        Requirement::Change => {
+            "Requires the deploy or operate role for everything that the request changes."
+        }
         Requirement::Operate => {
-            "Requires the operate role for the resource's group, or for the whole cluster if it has none."
+            "Requires the deploy or operate role for the resource's group, or operate for the whole cluster if it has none."
         }
         Requirement::Admin => "Requires the admin role.",
         Requirement::Trusted | Requirement::VerifiedAdmin => {

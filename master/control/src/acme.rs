@@ -28,7 +28,7 @@ use bramble_core::model::{State, Time};
 use bramble_net::validity;
 use bramble_protocol::ACME_ORDERS;
 use bramble_protocol::native::HostCertificate;
-use bramble_protocol::{API_HOST, acme_certificate_secret, timestamp};
+use bramble_protocol::{acme_certificate_secret, timestamp};
 use certificate::{Need, StoredCertificate};
 use history::History;
 use order::{OrderError, Orderer};
@@ -117,7 +117,7 @@ impl Acme {
                 problem: problem.map(|problem| problem.what),
             }
         };
-        certificates.iter().filter(|(host, _)| *host != API_HOST).map(to_view).collect()
+        certificates.iter().map(to_view).collect()
     }
 
     /// Orders missing certificates and renews expiring certificates until `stop` is cancelled.
@@ -169,7 +169,11 @@ impl Acme {
             (self.dispatcher.certificates().subscribe(), self.store.watch());
         let history_version = |state: &State| {
             let key = self.server(state).map(|server| (server.history_key(state), server.hosts));
-            (state.secrets.get(ACME_ORDERS).map(|secret| secret.version), key)
+            (
+                state.secrets.get(ACME_ORDERS).map(|secret| secret.version),
+                state.rotations.exposed.len(),
+                key,
+            )
         };
         let version = self.store.read(history_version);
         // Neither wait can fail, because `self` owns the senders.
@@ -257,6 +261,9 @@ impl Acme {
         else {
             return Need::Replacement;
         };
+        if state.rotations.exposed.contains(&name) {
+            return Need::Replacement;
+        }
         let issuer = certificate::recorded_server(&pem);
         let issuer = issuer.or_else(|| order::first_server(&self.vault, state));
         let age_ms = self.store.now().since_ms(record.changed_at);
@@ -357,9 +364,7 @@ mod tests {
         assert!(is_ordered("*.example.com", &served(&[]), true));
         let covered = ServedCertificate { wildcard: Some("*.example.com".into()), ..served(&[]) };
         assert!(!is_ordered("shop.example.com", &covered, true));
-        for host in
-            [API_HOST, "shop", "*.example.com", "10.0.0.1", "::1", "a.test:8443", "a b.test"]
-        {
+        for host in ["", "shop", "*.example.com", "10.0.0.1", "::1", "a.test:8443", "a b.test"] {
             assert!(!is_ordered(host, &served(&[]), false), "{host}");
         }
     }

@@ -76,7 +76,7 @@ fn alert(copy: &MissingCopy, CopyError { node, reason, .. }: &CopyError) -> Opti
 
 /// Tries the candidates in order. With `repeats`, that includes those that have just failed.
 async fn make(leader: &Leader, copy: &MissingCopy, repeats: bool) -> Result<(), CopyError> {
-    let (images, connected) = (&leader.leader_state.images, leader.streams.connected());
+    let (images, connected) = (&leader.leader_state.images, leader.streams.trusted());
     let mut result = Ok(());
     for agent_id in copy.candidates.iter().filter(|id| connected.contains(id)) {
         let error = match images.recent_copy(&copy.image.reference, agent_id).filter(|_| !repeats) {

@@ -95,7 +95,7 @@ pub async fn resolve_all(
 }
 
 async fn resolve(leader: &Leader, image: String, policy: PullPolicy) -> ResolvedImage {
-    let connected = leader.streams.connected();
+    let connected = leader.streams.trusted();
     let (agents, known, is_loaded) = leader.store.read(|state| {
         let known = state.pulled_digest(&image).map(|digest| pinned_reference(&image, digest));
         (likely_holders(state, &image, connected), known, !state.image_digests(&image).is_empty())

@@ -84,6 +84,7 @@ pub trait Masters: Send + Sync + 'static {
 
 /// A connection on which another node forwards an API request.
 pub struct Relayed {
+    pub is_restricted: bool,
     /// The node that opened the connection; it was a member at that time.
     pub from: NodeId,
     pub pipe: BoxPipe,

@@ -35,13 +35,30 @@ pub async fn https_ca(store: &Store, vault: &Vault) -> Result<(u64, HttpsCa), Ht
     };
     let (mut version, mut found) = store.read(find);
     if let Ok(None) = found {
-        let cluster = store.read(|state| state.cluster.as_ref().map(|c| c.id.clone()));
-        let generated = HttpsCa::generate(&cluster.unwrap_or_default())?;
-        vault.put(HTTPS_CA_SECRET, &generated).await?;
+        generate_https_ca(store, vault).await?;
         (version, found) = store.read(find);
     }
     let found = found?.ok_or(HttpsError::Gone)?;
     Ok((version, HttpsCa::open(&found)?))
+}
+
+async fn generate_https_ca(store: &Store, vault: &Vault) -> Result<(), HttpsError> {
+    let cluster = store.read(|state| state.cluster.as_ref().map(|c| c.id.clone()));
+    let generated = HttpsCa::generate(&cluster.unwrap_or_default())?;
+    vault.put(HTTPS_CA_SECRET, &generated).await?;
+    Ok(())
+}
+
+/// Replaces the HTTPS CA with one that the old CA does not vouch for. Returns `false` if there is none, or if
+/// an administrator has provided it.
+pub async fn replace_https_ca(store: &Store, vault: &Vault) -> Result<bool, HttpsError> {
+    let current = store.read(|state| vault.open(state, HTTPS_CA_SECRET))?;
+    let is_generated =
+        current.is_some_and(|pem| HttpsCa::open(&pem).is_ok_and(|ca| ca.is_generated()));
+    if is_generated {
+        generate_https_ca(store, vault).await?;
+    }
+    Ok(is_generated)
 }
 
 /// Issues and caches the API's certificate.

@@ -101,4 +101,9 @@ pub trait OpenStream: Send + Sync + 'static {
 
     /// Returns the agents with an open session, ordered by id.
     fn connected(&self) -> Vec<AgentId>;
+
+    /// Returns the connected agents that are not restricted.
+    fn trusted(&self) -> Vec<AgentId> {
+        self.connected()
+    }
 }

@@ -93,6 +93,16 @@ impl Vault {
         }
     }
 
+    /// Simulated nodes have IDs that do not follow from their keys.
+    #[cfg(feature = "simulation")]
+    pub fn with_node_id(self, node_id: NodeId) -> Self {
+        Self { node_id, ..self }
+    }
+
+    pub fn node_id(&self) -> &NodeId {
+        &self.node_id
+    }
+
     /// Encrypts a value, bound to its name, and commits it.
     ///
     /// # Errors

@@ -116,6 +116,7 @@ fn subject(t: Language, state: &State, record: &Record) -> (String, Option<Strin
         (Activity::AlertRaised { key, .. } | Activity::AlertEnded { key }, ..) => {
             (key.subject.clone(), None)
         }
+        (Activity::KeysRotated, ..) => (t.the_cluster().into(), None),
         _ => (t.backup().into(), None),
     }
 }
@@ -176,6 +177,9 @@ fn predicate(t: Language, record: &Record) -> String {
             Outcome::Unknown | Outcome::Unreported => t.event_run_unknown().into(),
         },
         Activity::Scaled { before, after } => t.event_scaled_by(before, after, actor(t, record)),
+        Activity::KeysRotated => t.event_keys_rotated().into(),
+        Activity::Restarted => t.event_restarted(actor(t, record)),
+        Activity::NodeStopped => t.event_stopped().into(),
         Activity::Deployed => t.event_deployed(actor(t, record)),
         Activity::RolledBack => t.event_rolled_back(actor(t, record)),
         Activity::Deleted => t.event_deleted(actor(t, record)),

@@ -109,7 +109,7 @@ fn crashing(context: &Context<'_>, health: &Health<'_>) -> Message {
     let (id, exit) = (record.app.id.as_str(), record.exits.last());
     let failures: u32 = record.failures.values().map(|failures| failures.count).sum();
     let reason = exit.and_then(|exit| exit.reason);
-    let may_edit = context.request.may(Role::Operate, id);
+    let may_edit = context.request.may(Role::Deploy, id);
     let (title, action) = match reason {
         Some(ExitReason::OutOfMemory) if may_edit => {
             (t.runs_out_of_memory(id), (t.edit_memory_limit(), links::edit_url(id)))

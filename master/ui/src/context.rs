@@ -91,7 +91,7 @@ impl<'a> Request<'a> {
 
     /// Whether the user may change apps in any group.
     pub(crate) fn is_operator(&self) -> bool {
-        self.user.is_none_or(|(_, permissions)| permissions.values().max() >= Some(&Role::Operate))
+        self.user.is_none_or(|(_, permissions)| permissions.values().max() >= Some(&Role::Deploy))
     }
 
     /// Returns a query parameter, or an empty string.

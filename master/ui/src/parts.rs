@@ -120,6 +120,7 @@ pub fn join(t: Language, token: &str, qr_modules: &[Vec<bool>]) -> String {
         p { (t.join_cloud_init_hint()) }
         form.stack method="get" action="/ui/vendor-data" {
             (Input { hint: t.release_url_hint(), ..Input::new(t.release_url(), "from") })
+            (Input { hint: t.release_checksum_hint(), ..Input::new(t.release_checksum(), "checksum") })
             div { button.button { (t.download_vendor_data()) } }
         }
         p { (t.join_hint()) }

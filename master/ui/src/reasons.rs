@@ -94,6 +94,7 @@ pub fn pending(t: Language, reason: &Reason) -> String {
         Reason::NodeNotReady { alert } => format!("{}: {}", t.node_not_ready(), alert.describe()),
         Reason::NeedsContainer { .. } => t.needs_container().into(),
         Reason::AgentMaintenance { .. } => t.node_draining().into(),
+        Reason::Restricted => t.restricted_agent().into(),
         Reason::TaskMigrating => t.task_migrating().into(),
         Reason::AddressesExhausted { .. } => t.no_free_address().into(),
         Reason::Quota { role } => t.quota_exceeded(role),

@@ -101,7 +101,7 @@ fn a_cluster_is_restored_from_a_backup() {
     assert_fails_with(&restore(&node, &file, &wrong_passphrase_file, true), "wrong passphrase");
     let stdout = stdout_of(&restore(&node, &file, &passphrase_file, true));
     assert!(stdout.contains("agents that can reconnect automatically: second"), "{stdout}");
-    assert!(stdout.contains("if a master was removed (node rm) after"), "{stdout}");
+    assert!(stdout.contains("if the keys were rotated after"), "{stdout}");
     assert!(stdout.contains("`bramble reset-identity --yes`"), "{stdout}");
     assert!(stdout.contains(&format!("removed masters: {}", node.name)), "{stdout}");
     assert_fails_with(
@@ -110,7 +110,7 @@ fn a_cluster_is_restored_from_a_backup() {
     );
 
     node.up();
-    assert_eq!(stdout_of(&node.bramble(&["token"])), token);
+    assert_ne!(stdout_of(&node.bramble(&["token"])), token);
     node.until_connected("second", true);
     // The tasks on the agent were never touched; those of the lost node start on this one.
     assert_eq!(ids(&node.running("there", 1)), remote_tasks);
@@ -237,6 +237,7 @@ fn the_last_of_three_masters_recovers_the_cluster() {
         let message = entry["message"].as_str().unwrap_or_default();
         assert!(entry["masterOnly"] == true && message.contains("not booted from a"), "{entry}");
     }
+    let token = node.get("/v1/bramble/token");
     second.kill();
     node.stop(Signal::SIGKILL);
     eventually("the survivor knows of no leader", || {
@@ -256,6 +257,10 @@ fn the_last_of_three_masters_recovers_the_cluster() {
         let status = get_json(&node, 8082, "/v1/bramble/status")?;
         let retained = get_json(&node, 8082, "/v2/apps/kept")?;
         (status["elected"] == true && retained["app"]["id"] == "/kept").then_some(())
+    });
+    eventually("rotated keys", || {
+        get_json(&node, 8082, "/v1/bramble/token")
+            .filter(|new| new["token"].is_string() && *new != token)
     });
     let secrets = get_json(&node, 8082, "/v1/bramble/secrets").expect("a response");
     assert_eq!(secrets["secrets"][0]["name"], "password");

@@ -242,6 +242,7 @@ pub async fn self_test() -> io::Result<()> {
         tasks,
         peers: BTreeSet::new(),
         is_relay: false,
+        restricted: vec![remote],
     };
     let (transport, subnets) = (OverlayTransport::WireGuard, &[subnet, remote][..]);
     let layout =

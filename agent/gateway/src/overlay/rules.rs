@@ -62,11 +62,7 @@ impl Rules {
             topology.forwards(layout.unreachable).filter(|(.., tasks)| !tasks.is_empty());
         let forwards =
             forwards.map(|(network, address, tasks)| (network_set(network), address, tasks));
-        Rules {
-            skeleton: skeleton(topology.local.subnet, layout),
-            sets,
-            forwards: forwards.collect(),
-        }
+        Rules { skeleton: skeleton(topology, layout), sets, forwards: forwards.collect() }
     }
 
     /// Returns each service address with each task that it forwards to.
@@ -153,7 +149,9 @@ fn elements(all: impl Iterator<Item = String>) -> String {
 /// The NAT chains run before those for published ports and service ports, because the first
 /// translation of a connection wins. That is also why `leaving` translates the clients of service
 /// addresses to their own address.
-fn skeleton(local: Ipv4Cidr, layout: &Layout<'_>) -> String {
+fn skeleton(topology: &Topology, layout: &Layout<'_>) -> String {
+    let local = topology.local.subnet;
+    let restricted = elements(topology.restricted.iter().map(Ipv4Cidr::to_string));
     let (gateway, bridge) = (local.gateway(), layout.bridge);
     let (task, tunnel) =
         (format!("\"{TASK_INTERFACE_PREFIX}*\""), format!("\"{TUNNEL_INTERFACE}\""));
@@ -178,6 +176,7 @@ fn skeleton(local: Ipv4Cidr, layout: &Layout<'_>) -> String {
 table {TABLE} {{
   set subnets {{ type ipv4_addr; flags interval; {subnets} }}
   set exclusive {{ type ipv4_addr; flags interval; {exclusive} }}
+  set restricted {{ type ipv4_addr; flags interval; {restricted} }}
   set nodes {{ type ipv4_addr; {nodes} }}
   set internal {{ type ipv4_addr; }}
   set served {{ type ipv4_addr . inet_proto . inet_service; }}
@@ -197,11 +196,18 @@ table {TABLE} {{
     {allowed_path} accept
     goto refuse
   }}
+  chain from_restricted {{
+    ct status dnat drop
+    ip saddr . ip daddr . meta l4proto . th dport @served_to accept
+    iifname {tunnel} oifname {tunnel} accept
+    drop
+  }}
   chain tasks {{
     {no_plaintext}
     tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu
     ct state established,related accept
     jump members
+    ip saddr @restricted goto from_restricted
     ip saddr @internal goto refuse
     ip daddr @service_addresses goto refuse
     ct status dnat accept
@@ -233,6 +239,7 @@ table {TABLE} {{
   }}
   chain to_host_restricted {{
     ct state established,related accept
+    ip saddr @restricted meta l4proto != icmp drop
     ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport {REDIRECTED_DNS_PORT} accept
     ip daddr {local} meta l4proto icmp accept
     ct original ip daddr {VIP_RANGE} ct status dnat accept

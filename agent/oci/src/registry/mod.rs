@@ -58,6 +58,11 @@ pub struct Registry {
 type Progress<'a> = &'a (dyn Fn(String) + Send + Sync);
 
 impl Registry {
+    /// Returns the registries for which this node has credentials. Blocks.
+    pub fn logins(&self) -> Vec<String> {
+        self.config.docker_config.as_deref().map(credentials::registries).unwrap_or_default()
+    }
+
     pub fn new(config: RegistryConfig) -> Registry {
         Registry { config, history: Arc::default() }
     }

@@ -154,6 +154,10 @@ pub struct Images {
 pub type Progress<'a> = &'a (dyn Fn(String) + Send + Sync);
 
 impl Images {
+    pub fn registry_logins(&self) -> Vec<String> {
+        self.registry.logins()
+    }
+
     /// Opens or creates the image store and cleans up after any crash. Blocks briefly.
     ///
     /// # Errors

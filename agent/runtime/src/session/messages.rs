@@ -29,8 +29,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const MESSAGES_AHEAD_MAX: usize = 256;
 /// Interval between scans for offered ports that other processes are using.
 const PORT_SCAN_INTERVAL: Duration = Duration::from_secs(5);
-/// Capacity of the resync request queue. One pending request is enough.
-const RESYNCS_MAX: usize = 1;
+/// The number of responses to the leader that wait to be sent.
+const REPLIES_MAX: usize = 16;
 
 /// Sends the agent's record and waits for `Welcome`.
 pub(super) async fn handshake(
@@ -103,16 +103,16 @@ pub(super) async fn exchange_messages(
     send: impl AsyncWrite + Unpin,
     receive: impl AsyncRead + Unpin,
 ) -> Result<(), SessionError> {
-    let (resync, resyncs) = mpsc::channel(RESYNCS_MAX);
+    let (replies, unsent_replies) = mpsc::channel(REPLIES_MAX);
     let (volumes_assigned, is_assigned) = watch::channel(false);
     let volume_reporter = VolumeReporter::new(context.volumes.map(Volumes::reports), is_assigned);
     let (ahead, messages) = mpsc::channel(MESSAGES_AHEAD_MAX);
     // Messages that are unhandled when the stream closes are sent again in the next session.
     tokio::select! {
         biased;
-        result = receive_loop(context, messages, resync, volumes_assigned) => result,
+        result = receive_loop(context, messages, replies, volumes_assigned) => result,
         result = read_ahead(context, receive, ahead) => result,
-        result = send_loop(agent, context, send, resyncs, volume_reporter) => result,
+        result = send_loop(agent, context, send, unsent_replies, volume_reporter) => result,
     }
 }
 
@@ -149,7 +149,7 @@ fn lease_deadline(requested_ms: u64, ttl_ms: u64) -> u64 {
 async fn receive_loop(
     context: MessageContext<'_>,
     mut messages: mpsc::Receiver<Box<ToAgent>>,
-    resync: mpsc::Sender<()>,
+    replies: mpsc::Sender<Box<ToMaster>>,
     volumes_assigned: watch::Sender<bool>,
 ) -> Result<(), SessionError> {
     let MessageContext { reconciling, directory, endpoint, gateway, .. } = context;
@@ -173,12 +173,16 @@ async fn receive_loop(
                     return Err(SessionError::Changed);
                 }
             }
-            ToAgent::Identity { certificate, ca } => {
-                if let Some(endpoint) = endpoint
-                    && let Err(error) = endpoint.update(|trust| trust.renew(certificate, ca)).await
-                {
-                    let error: &dyn std::error::Error = &error;
-                    tracing::error!(error, "failed to renew this node's certificate");
+            ToAgent::Identity { certificate, ca, confirm } => {
+                let Some(endpoint) = endpoint else { continue };
+                let confirmation = ToMaster::Renewed { ca: ca.clone() };
+                match endpoint.update(|trust| trust.renew(certificate, ca)).await {
+                    Ok(()) if confirm => _ = replies.send(confirmation.into()).await,
+                    Ok(()) => {}
+                    Err(error) => {
+                        let error: &dyn std::error::Error = &error;
+                        tracing::error!(error, "failed to renew this node's certificate");
+                    }
                 }
             }
             ToAgent::Settings(settings) => {
@@ -229,8 +233,7 @@ async fn receive_loop(
                     ),
                     ApplyOutcome::Gap => {
                         tracing::debug!(generation, "requesting a full assignment set");
-                        // If the queue is full, a resync is already pending.
-                        let _ = resync.try_send(());
+                        let _session_has_ended = replies.send(ToMaster::Resync.into()).await;
                     }
                 }
             }
@@ -244,7 +247,7 @@ async fn send_loop(
     agent: &Agent,
     context: MessageContext<'_>,
     mut send: impl AsyncWrite + Unpin,
-    mut resyncs: mpsc::Receiver<()>,
+    mut replies: mpsc::Receiver<Box<ToMaster>>,
     mut volume_reporter: VolumeReporter,
 ) -> Result<(), SessionError> {
     let MessageContext { reconciling, images, .. } = context;
@@ -341,7 +344,7 @@ async fn send_loop(
             Ok(()) = hardware.changed() => {}
             () = image_reporter.changed() => {}
             () = volume_reporter.changed() => {}
-            Some(()) = resyncs.recv() => write_frame(&mut send, &ToMaster::Resync).await?,
+            Some(reply) = replies.recv() => write_frame(&mut send, &reply).await?,
             _ = port_scans.tick() => {
                 offers.scan_ports();
                 host_changed = host_has_changed();

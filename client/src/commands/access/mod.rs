@@ -2,6 +2,7 @@
 
 pub(super) mod ca;
 pub(super) mod certificates;
+pub(super) mod grant;
 pub(super) mod login;
 pub(super) mod secret;
 mod servers;

@@ -9,6 +9,7 @@ use crate::output::{note, print};
 use crate::table::Table;
 use anyhow::{Context, Result, bail};
 use bramble_core::model::DAY_MS;
+use bramble_core::model::token_id;
 use bramble_core::model::{GroupId, Role, is_user_name};
 use bramble_protocol::native::NewToken;
 use bramble_protocol::native::{PasswordChange, TokenChange, UserUpdate};
@@ -65,7 +66,7 @@ struct AddArgs {
     /// User name: letters, digits and `._-@`
     #[arg(value_parser = user_name)]
     name: String,
-    /// Roles: `view`, `operate` or `admin`, optionally limited to a group, e.g. `operate:/shop`
+    /// Roles: `view`, `deploy`, `operate` or `admin`, optionally limited to a group, e.g. `operate:/shop`
     /// [default for a new user: view]
     #[arg(value_name = "ROLES")]
     rights: Vec<String>,
@@ -105,6 +106,9 @@ struct TokenNameArgs {
     /// Name of the token
     #[arg(value_parser = user_name)]
     name: String,
+    /// Also revoke all tokens and logins that were created with it, even if it is already revoked
+    #[arg(long)]
+    derived: bool,
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: UserArgs) -> Result<u8> {
@@ -121,15 +125,39 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: UserArgs) -> Result
             .await
         }
         UserCommand::Token(args) => token(client, global, args).await,
-        UserCommand::RmToken(args) => {
-            let owner = token_owner(client, &args.user).await?;
-            match owner {
-                Some(user) => client.call(op::RevokeToken::new(user, &args.name)).await?,
-                None => client.call(op::RevokeOwnToken::new(&args.name)).await?,
-            };
-            done(global, &format!("revoked token {} of user {}\n", args.name, args.user))
-        }
+        UserCommand::RmToken(args) => revoke_token(client, global, args).await,
     }
+}
+
+async fn revoke_token(client: &Client, global: &GlobalArgs, args: TokenNameArgs) -> Result<u8> {
+    let TokenNameArgs { user, name, mut derived } = args;
+    let id = token_id(&user, &name);
+    let mut descendants = Vec::new();
+    for owner in users(client).await?.parse()?.users {
+        let tokens = owner.tokens.iter().filter(|token| token.derived_from.contains(&id));
+        descendants.extend(
+            tokens.map(|token| token_id(&owner.name, &token.name)).filter(|other| *other != id),
+        );
+    }
+    let list = descendants.join(", ");
+    if !derived && !list.is_empty() && std::io::stdin().is_terminal() {
+        derived = crate::commands::terminal::confirm(&format!(
+            "Also revoke the tokens that were created with it ({list})?"
+        ))?;
+    }
+    match token_owner(client, &user).await? {
+        Some(user) => client.call(op::RevokeToken::new(user, &name).derived(derived)).await?,
+        None => client.call(op::RevokeOwnToken::new(&name).derived(derived)).await?,
+    };
+    done(global, &format!("revoked token {name} of user {user}\n"))?;
+    if derived && !list.is_empty() {
+        done(global, &format!("also revoked: {list}\n"))?;
+    } else if !list.is_empty() {
+        note!(
+            "note: tokens that were created with it are still valid: {list}. To revoke them: bramble user rm-token {user} {name} --derived"
+        );
+    }
+    Ok(0)
 }
 
 /// Returns the owner to name in a token request, or `None` for the caller's own tokens, which do
@@ -196,7 +224,7 @@ fn parse_roles(specs: &[String]) -> Result<BTreeMap<String, Role>> {
         let (role, group) = spec.split_once(':').unwrap_or((spec, "/"));
         let Ok(role) = serde_json::from_value::<Role>(role.into()) else {
             bail!(
-                "invalid role {spec:?}: expected view, operate or admin, optionally with a \
+                "invalid role {spec:?}: expected view, deploy, operate or admin, optionally with a \
                  group, such as operate:/shop"
             );
         };

@@ -7,7 +7,7 @@ use crate::table::Table;
 use anyhow::{Result, bail};
 use bramble_core::model::BYTES_PER_MIB;
 use bramble_core::units::format_size;
-use bramble_protocol::native::{AgentPatch, AgentView};
+use bramble_protocol::native::{AgentPatch, AgentView, RestrictionView};
 use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
 use std::io::{IsTerminal, stdout};
@@ -43,6 +43,15 @@ pub struct SetArgs {
     /// all apps
     #[arg(long = "role", value_name = "ROLE")]
     roles: Vec<String>,
+    /// For a restricted agent: all apps and groups that it may run (repeatable)
+    #[arg(long, value_name = "APP", value_delimiter = ',')]
+    run: Option<Vec<String>>,
+    /// For a restricted agent: all hostnames of routes and all service ports that it serves (repeatable)
+    #[arg(long, value_name = "HOST|PORT", value_delimiter = ',')]
+    publish: Option<Vec<String>>,
+    /// For a restricted agent: where a leader behind NAT contacts it
+    #[arg(long, value_name = "HOST[:PORT]")]
+    address: Option<String>,
 }
 
 #[derive(Args, Debug)]
@@ -55,6 +64,12 @@ pub struct UnsetArgs {
     /// Remove all role restrictions
     #[arg(long)]
     roles: bool,
+    /// Let a restricted agent run no app
+    #[arg(long)]
+    run: bool,
+    /// Let a restricted agent serve no route or port
+    #[arg(long)]
+    publish: bool,
 }
 
 #[derive(Args, Debug)]
@@ -72,20 +87,31 @@ fn attribute(text: &str) -> Result<(String, String), String> {
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, command: AgentsCommand) -> Result<u8> {
-    let (agent, patch) = match command {
+    let (agent, mut patch) = match command {
         AgentsCommand::Resources => return list(client, global).await,
         AgentsCommand::Devices(args) => return devices(client, global, args.agent).await,
         AgentsCommand::Set(args) => {
             let attributes = args.attributes.into_iter().map(|(name, value)| (name, Some(value)));
             let roles = (!args.roles.is_empty()).then_some(args.roles);
-            (args.agent, AgentPatch { attributes: attributes.collect(), roles })
+            let restriction = Some(RestrictionView {
+                run: args.run,
+                publish: args.publish,
+                address: args.address,
+            });
+            (args.agent, AgentPatch { attributes: attributes.collect(), roles, restriction })
         }
         AgentsCommand::Unset(args) => {
             let attributes = args.attributes.into_iter().map(|name| (name, None));
             let roles = args.roles.then(Vec::new);
-            (args.agent, AgentPatch { attributes: attributes.collect(), roles })
+            let restriction = Some(RestrictionView {
+                run: args.run.then(Vec::new),
+                publish: args.publish.then(Vec::new),
+                address: None,
+            });
+            (args.agent, AgentPatch { attributes: attributes.collect(), roles, restriction })
         }
     };
+    patch.restriction.take_if(|restriction| *restriction == RestrictionView::default());
     if patch == AgentPatch::default() {
         bail!("nothing to change: specify attributes or roles");
     }
@@ -116,6 +142,22 @@ async fn devices(client: &Client, global: &GlobalArgs, agent: Option<String>) ->
 fn show(global: &GlobalArgs, response: ApiResponse<Vec<AgentView>>) -> Result<u8> {
     let Some(agents) = global.print_or_parse(response)? else { return Ok(0) };
     table(&agents, stdout().is_terminal()).print()?;
+    let list = |items: &Option<Vec<String>>| {
+        items
+            .as_ref()
+            .filter(|items| !items.is_empty())
+            .map_or("nothing".into(), |items| items.join(", "))
+    };
+    for agent in &agents {
+        if let Some(RestrictionView { run, publish, .. }) = &agent.restriction {
+            crate::output::note!(
+                "{} is restricted. It may run {}, and serves {}",
+                agent.name,
+                list(run),
+                list(publish)
+            );
+        }
+    }
     Ok(0)
 }
 
@@ -191,6 +233,7 @@ mod tests {
             assert!(attribute(bad).is_err(), "{bad:?}");
         }
         let agent = AgentView {
+            restriction: None,
             version: None,
             named_volumes: true,
             host_volumes: false,

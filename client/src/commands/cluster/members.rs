@@ -1,12 +1,13 @@
 //! `node masters`, `node rm` and `token`: manage cluster membership and the join token.
 
+use super::keys;
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::commands::data::volumes::NodeVolumes;
 use crate::output::print;
 use crate::table::{Table, age};
-use anyhow::{Result, bail};
-use bramble_protocol::native::{MasterView, RemovedNode};
+use anyhow::{Context, Result, bail};
+use bramble_protocol::native::{AgentTokenRequest, MasterView, RemovedNode};
 use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
 use std::io::{IsTerminal, Write};
@@ -26,6 +27,10 @@ pub struct RemoveArgs {
     /// images that no other node can take
     #[arg(long)]
     force: bool,
+    /// The node or its disk may be in other hands. Also replace the HTTPS CA and ACME certificates, and
+    /// list the secrets and passwords to change. Works for a node that is already removed
+    #[arg(long)]
+    lost: bool,
 }
 
 #[derive(Args, Debug)]
@@ -36,8 +41,19 @@ pub struct TokenArgs {
 
 #[derive(Subcommand, Debug)]
 enum TokenCommand {
-    /// Generate a new join token and invalidate the old one
+    /// Generate a new join token and invalidate the old one, and all unused agent tokens
     Rotate,
+    /// Create an agent token, with which one restricted agent can join
+    ///
+    /// Such a node runs and serves only what `bramble node set` gives it, and has no access to the API.
+    Create {
+        /// Time until the token expires
+        #[arg(long, default_value = "24h", value_name = "DURATION")]
+        ttl: String,
+        /// Public address of the new node, which masters behind NAT then contact
+        #[arg(long, value_name = "HOST[:PORT]")]
+        address: Option<String>,
+    },
 }
 
 pub async fn masters(client: &Client, global: &GlobalArgs) -> Result<u8> {
@@ -90,11 +106,15 @@ pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> R
         bail!("nothing was removed. Use --yes to skip the confirmation");
     }
     volumes.move_away(client).await?;
-    let Some(removed) = global
-        .print_or_parse(client.call(op::RemoveNode::new(&args.node).force(args.force)).await?)?
-    else {
-        return Ok(0);
-    };
+    let response = client.call(op::RemoveNode::new(&args.node).force(args.force)).await?;
+    if args.lost {
+        let removed = response.parse()?;
+        crate::output::note!("removed {}", removed.name);
+        let rotated = keys::rotate(client, global, Some(removed.id)).await;
+        return rotated
+            .context("its HTTPS keys are still valid, so repeat this command on a member");
+    }
+    let Some(removed) = global.print_or_parse(response)? else { return Ok(0) };
     print(&render_removal(&removed))?;
     Ok(0)
 }
@@ -107,10 +127,8 @@ fn render_removal(removed: &RemovedNode) -> String {
         1 => text.push_str("; its task will be replaced on another node"),
         more => text.push_str(&format!("; its {more} tasks will be replaced on other nodes")),
     }
-    text.push_str(
-        "\nthe join token was rotated. Get the new one with `bramble token`, and update the \
-         NAME.token file used by `bramble-image flash --cluster NAME`\n",
-    );
+    text.push_str("\nthe join token was rotated. ");
+    text.push_str(keys::TOKEN_ADVICE);
     if removed.master {
         text.push_str("the node was a master, so the CA and the data key are being rotated\n");
     }
@@ -136,6 +154,11 @@ fn confirm(node: &str) -> Result<bool> {
 pub async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<u8> {
     let response = match args.command {
         None => client.call(op::GetJoinToken::new()).await?,
+        Some(TokenCommand::Create { ttl, address }) => {
+            client
+                .send(op::CreateAgentToken::new(), &AgentTokenRequest { ttl: Some(ttl), address })
+                .await?
+        }
         Some(TokenCommand::Rotate) => client.call(op::RotateJoinToken::new()).await?,
     };
     let Some(token) = global.print_or_parse(response)? else { return Ok(0) };

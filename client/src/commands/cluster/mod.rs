@@ -3,6 +3,7 @@
 pub(super) mod agents;
 pub(super) mod drain;
 pub(super) mod haproxy;
+pub(super) mod keys;
 pub(super) mod members;
 pub(super) mod network;
 pub(super) mod nodes;

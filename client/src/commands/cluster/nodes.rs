@@ -28,6 +28,7 @@ impl Node {
         match (&self.master, &self.agent) {
             (Some(_), Some(_)) => "master,agent",
             (Some(_), None) => "master",
+            (None, Some(AgentView { restriction: Some(_), .. })) => "restricted",
             (None, _) => "agent",
         }
     }

@@ -69,6 +69,8 @@ alert_kinds! {
     NodeUnreachable: "machine-away", Cluster, Short;
     /// A node has no connection to the leader, but does not count as unreachable yet.
     NodeDisconnected: "node-disconnected", Cluster, Long;
+    /// A [key rotation](../guides/operations.md#rotate-the-keys) is due, or a node has not received the new CA.
+    KeyRotation: "key-rotation", Cluster, Long;
     /// A second host tried to connect with a node's key.
     NodeCloned: "node-cloned", Cluster, Short;
     /// A node has failed its [container check](../guides/troubleshooting.md#a-node-is-not-ready).

@@ -123,7 +123,8 @@ impl Alert {
         );
         let remedy = "bring a majority of the voting masters back; `bramble doctor` on a master \
             reports a damaged log. If they are lost for good, and no master has a leader, run `bramble recover` on a remaining \
-            master, or `bramble restore` with a backup";
+            master, or `bramble restore` with a backup. If the masters have a leader but only this node is cut off, \
+            check its network; after a restore or a long time offline, it may need `bramble reset-identity`";
         AlertSubject::Cluster.alert(AlertKind::NoQuorum, what, remedy)
     }
 

@@ -17,6 +17,7 @@ const WORN_PERCENT: u8 = 80;
 pub(super) fn alerts(state: &State, offers: &[Offer]) -> Vec<Alert> {
     let mut alerts: Vec<Alert> = elections(state, offers).into_iter().collect();
     alerts.extend(unheld_address(state));
+    alerts.extend(key_rotation(state));
     let offers: BTreeMap<_, _> = offers.iter().map(|offer| (&offer.agent_id, offer)).collect();
     let has_networks = !state.overlay.networks.is_empty();
     let without_addresses = if has_networks { state.agents_without_addresses() } else { [].into() };
@@ -155,6 +156,24 @@ fn elections(state: &State, offers: &[Offer]) -> Option<Alert> {
         format!("the leader changed {count} times in the last hour"),
         "check the power and network of the masters, and connect them by cable if possible",
     ))
+}
+
+fn key_rotation(state: &State) -> impl Iterator<Item = Alert> {
+    let due = state.is_rotation_due().then(|| {
+        AlertSubject::Cluster.alert(
+            Kind::KeyRotation,
+            "the cluster's keys have not been rotated yet",
+            "start or remove the masters that are down; a majority of all masters must respond",
+        )
+    });
+    let outdated = state.rotations.outdated.iter().map(|id| {
+        AlertSubject::node(state, &id.agent()).alert(
+            Kind::KeyRotation,
+            "node still trusts a CA that has been replaced",
+            "start the node and let it reconnect, or remove it with `bramble node rm`",
+        )
+    });
+    due.into_iter().chain(outdated)
 }
 
 fn unheld_address(state: &State) -> Option<Alert> {

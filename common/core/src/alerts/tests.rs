@@ -5,6 +5,7 @@ fn state_with_nodes() -> State {
     let mut state = State::default();
     for name in ["pi-1", "pi-2", "pi-3", "pi-4"] {
         let agent = Agent {
+            registry_logins: Vec::new(),
             storage: None,
             id: AgentId::new(name),
             name: name.into(),

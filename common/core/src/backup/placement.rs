@@ -23,7 +23,9 @@ pub struct RestoreRequest {
 pub(super) type Successors<'a> = BTreeMap<String, &'a Agent>;
 
 fn usable_agents(state: &State) -> impl Iterator<Item = &Agent> + Clone {
-    state.agents.values().filter(|agent| agent.reachable && !state.is_draining(&agent.id))
+    state.agents.values().filter(|agent| {
+        agent.reachable && !state.is_draining(&agent.id) && !state.is_restricted(&agent.id)
+    })
 }
 
 /// Pairs the old nodes with new ones: as requested, then by name, and then the busiest with the largest.
@@ -82,7 +84,7 @@ pub(crate) fn repin(app: &mut Arc<App>, successor: impl Fn(&str) -> Option<Strin
 }
 
 pub(super) fn meets_constraints(state: &State, agent: &Agent, app: &App) -> bool {
-    let mut fit = AgentFit::new(state.placement_attributes(&agent.id), state.roles_of(&agent.id));
+    let mut fit = AgentFit::of(state, &agent.id);
     fit.first_violation(app, &agent.name).is_none()
 }
 

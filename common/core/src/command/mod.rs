@@ -163,6 +163,16 @@ pub enum Command {
     /// Replace the CA, the data key and the join secret. Rejected if a secret has changed since the
     /// secrets were re-encrypted.
     ReplaceKeys { keys: Box<NewKeys> },
+    /// Make the leader replace the keys.
+    RequestRotation,
+    /// A member has stored its certificate from this CA.
+    ConfirmCa { node_id: NodeId, ca: Vec<u8> },
+    /// Order the ACME certificates in these secrets again.
+    ExposeCertificates { secrets: Vec<String> },
+    /// Admit or change a restricted agent.
+    Restrict(Box<RestrictionChange>),
+    /// Change what the role `deploy` may use in a group, which need not exist.
+    ChangeGrants { group: GroupId, add: Vec<Grant>, remove: Vec<Grant> },
     /// Stop scheduling on an agent and migrate its tasks.
     Drain { agent_id: AgentId },
     /// Resume scheduling on a drained agent. Tasks that have not migrated stay.
@@ -364,6 +374,9 @@ pub enum UserChange {
     },
     RemoveToken {
         name: String,
+        /// Also remove all tokens that were created with it, of any user.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        derived: bool,
     },
 }
 

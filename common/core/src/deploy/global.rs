@@ -11,7 +11,7 @@ use crate::scheduler::AgentFit;
 pub fn global_instances(state: &State, app: &App) -> u32 {
     let suits = |agent: &&Agent| {
         let id = &agent.id;
-        let mut fit = AgentFit::new(state.placement_attributes(id), state.roles_of(id));
+        let mut fit = AgentFit::of(state, id);
         agent.reachable && !state.is_draining(id) && fit.first_violation(app, &agent.name).is_none()
     };
     u32::try_from(state.agents.values().filter(suits).count()).unwrap_or(u32::MAX)

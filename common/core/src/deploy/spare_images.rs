@@ -103,7 +103,9 @@ pub(crate) fn needed_images(state: &State, app: &App) -> Vec<ImagePull> {
 /// Returns the agents that accept tasks, first those with the most free memory.
 fn schedulable(state: &State) -> Vec<&AgentId> {
     let mut free = Vec::from_iter(free_resources(state));
-    free.retain(|(id, _)| state.is_reachable(id) && !state.is_draining(id));
+    free.retain(|(id, _)| {
+        state.is_reachable(id) && !state.is_draining(id) && !state.is_restricted(id)
+    });
     free.sort_by_key(|(_, free)| Reverse(free.mem_bytes));
     free.into_iter().map(|(id, _)| id).collect()
 }
@@ -180,9 +182,7 @@ pub fn missing_copies(state: &State, holdings: &Holdings, with_spares: bool) -> 
             }
             let mut suitable = all.clone();
             suitable.retain(|id| {
-                let fit = fits.entry(*id).or_insert_with(|| {
-                    AgentFit::new(state.placement_attributes(id), state.roles_of(id))
-                });
+                let fit = fits.entry(*id).or_insert_with(|| AgentFit::of(state, id));
                 state.agents.get(id).is_some_and(|agent| {
                     app.resources.mem_bytes <= agent.total.mem_bytes
                         && fit.first_violation(app, &agent.name).is_none()

@@ -155,6 +155,7 @@ fn state_with(app: App, rows: &[Row]) -> State {
     let mut state = State::default();
     for (agent, rack) in [("n1", "r1"), ("n2", "r2")] {
         let agent = Agent {
+            registry_logins: Vec::new(),
             storage: None,
             level: 0,
             id: AgentId::new(agent),

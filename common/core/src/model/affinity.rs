@@ -17,6 +17,10 @@ pub enum AffinityConflict {
 }
 
 impl App {
+    pub fn network_owner_id(&self) -> Option<AppId> {
+        Some(AppId::new(self.absolute(self.policy().network_owner()?)))
+    }
+
     fn absolute(&self, reference: &str) -> String {
         let group = self.id.as_str().rsplit_once('/').map_or("", |(group, _)| group);
         if reference.starts_with('/') { reference.into() } else { format!("{group}/{reference}") }

@@ -1,10 +1,11 @@
 //! The replicated state, which every master holds and snapshots contain.
 
 use super::{
-    Agent, AgentId, AgentSettings, App, AppId, Cluster, DataKey, Deployment, DeploymentId, Drain,
-    Failures, GroupChangeRecord, GroupId, GroupRecord, ImageName, InstanceId, InstanceTable,
-    JobName, JobRecord, Node, NodeId, NodeTombstone, RetainedData, RollbackRecord, SecretRecord,
-    TaskExit, TaskFailure, Time, User, VolumeId,
+    Agent, AgentId, AgentSettings, AgentToken, App, AppId, Cluster, DataKey, Deployment,
+    DeploymentId, Drain, Failures, Grant, GroupChangeRecord, GroupId, GroupRecord, ImageName,
+    InstanceId, InstanceTable, JobName, JobRecord, Node, NodeId, NodeTombstone, Restriction,
+    RetainedData, RollbackRecord, Rotations, SecretRecord, TaskExit, TaskFailure, Time, User,
+    VolumeId,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -21,6 +22,15 @@ pub const APP_VERSIONS_BYTES_MAX: u32 = 8 * 1024 * 1024;
 pub struct State {
     /// `None` until the cluster is bootstrapped.
     pub cluster: Option<Cluster>,
+    #[serde(default, skip_serializing_if = "Rotations::is_default")]
+    pub rotations: Rotations,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub restricted: BTreeMap<AgentId, Restriction>,
+    /// By the SHA-256 of their secrets.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub agent_tokens: BTreeMap<String, AgentToken>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub grants: BTreeMap<GroupId, BTreeSet<Grant>>,
     pub nodes: BTreeMap<NodeId, Node>,
     /// Removed nodes. A node that is admitted again is deleted from this list.
     #[serde(default)]

@@ -4,7 +4,7 @@ use super::{AppId, GroupId, State, Time};
 use super::{DAY_MS, Moment};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum length of a user name in bytes.
 const USER_NAME_BYTES_MAX: usize = 64;
@@ -17,6 +17,8 @@ const USER_NAME_BYTES_MAX: usize = 64;
 pub enum Role {
     /// View apps and their task logs.
     View,
+    /// Change apps and their data, within an allowlist and the group's grants.
+    Deploy,
     /// Change apps and their data.
     Operate,
     /// Manage nodes, users and the cluster itself.
@@ -47,6 +49,13 @@ pub struct UserToken {
     pub created_at: Time,
     /// `None` if the token never expires.
     pub expires_at: Option<Time>,
+    /// The token with which this one was created, and that token's own ancestors, as `USER/NAME`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub ancestors: BTreeSet<String>,
+}
+
+pub fn token_id(user: &str, name: &str) -> String {
+    format!("{user}/{name}")
 }
 
 /// Whether a token was created by `bramble login` or the web UI, as opposed to a named API token.
@@ -98,6 +107,26 @@ pub fn role_at(permissions: &Permissions, path: &str) -> Option<Role> {
 }
 
 impl State {
+    /// Returns why a node with this feature level cannot be a member.
+    pub fn refusal_of_level(&self, node: &str, level: u32) -> Option<String> {
+        if !crate::level::RESTRICTED_AGENTS.is_in(level) && !self.restricted.is_empty() {
+            return Some(format!(
+                "{node} must be upgraded to bramble 0.4.0, because the cluster has a restricted agent"
+            ));
+        }
+        let mut users = self.users.iter().filter(|_| !crate::level::DEPLOY_ROLE.is_in(level));
+        let (name, _) =
+            users.find(|(_, user)| user.permissions.values().any(|role| *role == Role::Deploy))?;
+        Some(format!(
+            "{node} must be upgraded to bramble 0.4.0, because the user {name} has the role deploy"
+        ))
+    }
+
+    pub fn token(&self, id: &str) -> Option<&UserToken> {
+        let (user, name) = id.split_once('/')?;
+        self.users.get(user)?.tokens.get(name)
+    }
+
     /// Like [`State::filtered_for`], but also includes the user's own record.
     pub fn filtered_for_user(&self, name: &str, permissions: &Permissions) -> State {
         let mut filtered = self.filtered_for(permissions);
@@ -134,6 +163,13 @@ impl State {
         filtered.kv.spaces.clear();
         filtered.backups = None;
         filtered.callbacks.clear();
+        if !is_visible("/") {
+            filtered.restricted.values_mut().for_each(|restriction| {
+                restriction.run.retain(is_group_visible);
+                restriction.published = <_>::default();
+            });
+        }
+        filtered.grants.retain(|group, _| is_group_visible(group));
         filtered.users.clear();
         filtered
     }
@@ -150,8 +186,12 @@ mod tests {
     #[test]
     fn a_token_expires_by_the_date_unless_it_is_from_the_future() {
         let day = |days: u64| Time(days * DAY_MS);
-        let token =
-            UserToken { sha256: String::new(), created_at: day(100), expires_at: Some(day(110)) };
+        let token = UserToken {
+            sha256: String::new(),
+            created_at: day(100),
+            expires_at: Some(day(110)),
+            ancestors: [].into(),
+        };
         for (date, cluster_time, is_valid) in
             [(105, 9000, true), (111, 101, false), (5, 105, true), (5, 111, false), (5, 5, false)]
         {

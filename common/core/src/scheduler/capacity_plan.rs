@@ -5,7 +5,7 @@ use super::constraint::{self, Host, Rules, Tally};
 use super::{INSTANCES_CONSIDERED_MAX, Policy, Reason, accepts_role, enrich_offers, place};
 use crate::model::{
     Agent, AgentId, App, AppId, Demand, Goal, Ineligibility, Instance, InstanceId, Offer, Operator,
-    Resources, State, Task, TaskPlacement, Time, Usage, Vitals, without_ports,
+    Resources, Restriction, State, Task, TaskPlacement, Time, Usage, Vitals, without_ports,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,17 +13,27 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct AgentFit {
     attributes: BTreeMap<String, String>,
     roles: BTreeSet<String>,
+    restriction: Option<Restriction>,
     rules: Rules,
 }
 
 impl AgentFit {
-    pub fn new(attributes: BTreeMap<String, String>, roles: BTreeSet<String>) -> Self {
-        Self { attributes, roles, rules: Rules::default() }
+    pub fn of(state: &State, id: &AgentId) -> Self {
+        let (attributes, roles) = (state.placement_attributes(id), state.roles_of(id));
+        Self {
+            attributes,
+            roles,
+            restriction: state.restricted.get(id).cloned(),
+            rules: Rules::default(),
+        }
     }
 
     /// Describes the first app requirement that the agent violates, if any. Only requirements on
     /// the agent itself are checked, not constraints between the app's tasks.
     pub fn first_violation(&mut self, app: &App, host: &str) -> Option<String> {
+        if self.restriction.as_ref().is_some_and(|restriction| !restriction.may_run(&app.id)) {
+            return Some("its agent is restricted to other apps".into());
+        }
         if !accepts_role(app, &self.roles) {
             return Some("its agent lends to none of the app's roles".into());
         }

@@ -320,6 +320,7 @@ fn rejection_reasons(
         Some(Ineligibility::Draining) => {
             reasons.push(Reason::AgentMaintenance { host: candidate.offer.hostname.clone() });
         }
+        Some(Ineligibility::Restricted) => reasons.push(Reason::Restricted),
         Some(Ineligibility::Leaving) => reasons.push(Reason::TaskMigrating),
         Some(Ineligibility::NetworksUnsupported) => {
             reasons.push(Reason::NetworksUnsupported { host: candidate.offer.hostname.clone() });

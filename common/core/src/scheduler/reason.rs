@@ -57,6 +57,7 @@ pub enum Reason {
     /// A task of the app is migrating off this agent. Marathon has no name for this temporary
     /// condition; it is reported as an unfulfilled constraint.
     TaskMigrating,
+    Restricted,
     InsufficientCpus {
         need_milli: u64,
         free_milli: u64,
@@ -152,6 +153,7 @@ impl Reason {
             | Reason::KvUnsupported { .. }
             | Reason::NetworksUnsupported { .. }
             | Reason::AddressesExhausted { .. }
+            | Reason::Restricted
             | Reason::TaskMigrating => "UnfulfilledConstraint",
             Reason::NoCorrespondingReservationFound { .. } | Reason::Volume { .. } => {
                 "NoCorrespondingReservationFound"
@@ -210,6 +212,7 @@ impl Reason {
                 )
             }
             Reason::AgentMaintenance { .. } => "node is draining".to_string(),
+            Reason::Restricted => "the node is restricted to other apps".to_string(),
             Reason::TaskMigrating => "a task of the app is migrating off this node".to_string(),
             Reason::InsufficientCpus { need_milli, free_milli } => {
                 describe_shortage("cpus", *need_milli, *free_milli, 1000, "")
@@ -304,7 +307,8 @@ impl Reason {
                 "deploy it to a node that runs containers: `sudo bramble up` on a host or in a privileged container".to_string()
             }
             Reason::AgentMaintenance { host } => format!("bramble node undrain {host}"),
-            Reason::TaskMigrating => "wait for the migration to finish".to_string(),
+            Reason::Restricted => "allow the app with `bramble node set NODE --run APP`".to_string(),
+Reason::TaskMigrating => "wait for the migration to finish".to_string(),
             Reason::InsufficientCpus { need_milli, free_milli } => {
                 shortage_remedy("cpus", *need_milli, *free_milli, 1000, "")
             }

@@ -379,6 +379,7 @@ fn fixed_ports_outside_the_range_are_available_unless_a_task_holds_them() {
     let mut state = State::default();
     let total = Resources { cpus_milli: 1000, mem_bytes: 1000, disk_bytes: 1000, gpus: 0 };
     let agent = Agent {
+        registry_logins: Vec::new(),
         storage: None,
         id: AgentId::new("n1"),
         name: "n1".into(),

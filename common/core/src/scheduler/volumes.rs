@@ -141,9 +141,7 @@ impl<'a> VolumeNeeds<'a> {
             return None;
         }
         storage_conflict(agent, self.needs_btrfs, self.new_bytes, free_bytes).or_else(|| {
-            let (attributes, roles) =
-                (state.placement_attributes(&agent.id), state.roles_of(&agent.id));
-            let mut fit = AgentFit::new(attributes, roles);
+            let mut fit = AgentFit::of(state, &agent.id);
             let mut sharers = self.sharers.iter().filter(|_| self.anchor.is_none());
             let unfit = sharers.find(|app| fit.first_violation(app, &agent.name).is_some())?;
             Some(VolumeConflict::Sharer { sharer: unfit.id.clone() })

@@ -1,9 +1,9 @@
 //! The part of the service table that describes the nodes of the overlay and gateway settings.
 
-use crate::model::{AgentId, Ipv4Cidr, OverlayTransport, State, Time};
+use crate::model::{AgentId, Ipv4Cidr, OverlayTransport, Published, State, Time};
 use ::core::net::{IpAddr, Ipv4Addr};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of nodes that relay traffic between nodes that cannot reach each other.
 const RELAYS: usize = 2;
@@ -24,6 +24,9 @@ pub struct ClusterNetwork {
     pub cluster_address: Option<Ipv4Addr>,
     /// Networks in CIDR notation.
     pub trusted_proxies: Vec<String>,
+    /// The restricted agents, each with what it may serve.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub restricted: BTreeMap<AgentId, Published>,
 }
 
 /// A node that has a subnet.
@@ -88,8 +91,10 @@ pub fn cluster_network(state: &State, now: Time) -> (ClusterNetwork, Option<Time
     });
     let mut nodes: Vec<OverlayNode> = nodes.collect();
     nodes.sort_by_key(|node| node.subnet);
-    let mut relays: Vec<&OverlayNode> =
-        nodes.iter().filter(|node| node.observed_ip.is_none()).collect();
+    let mut relays: Vec<&OverlayNode> = nodes
+        .iter()
+        .filter(|node| node.observed_ip.is_none() && !state.is_restricted(&node.id))
+        .collect();
     relays.sort_by_key(|node| state.unreachable_since.contains_key(&node.id));
     let relays = relays.into_iter().take(RELAYS).map(|node| node.id.clone()).collect();
     let check_until = Some(state.overlay.check_until).filter(|until| now < *until);
@@ -101,6 +106,11 @@ pub fn cluster_network(state: &State, now: Time) -> (ClusterNetwork, Option<Time
         check: check_until.is_some(),
         cluster_address: state.settings.cluster_address,
         trusted_proxies: state.settings.trusted_proxies.clone(),
+        restricted: state
+            .restricted
+            .iter()
+            .map(|(id, restriction)| (id.clone(), restriction.published.clone()))
+            .collect(),
     };
     (network, check_until)
 }

@@ -13,7 +13,7 @@ pub struct ShadowedRoute<'a> {
     pub owner: &'a AppId,
 }
 
-fn hosts(app: &App) -> BTreeSet<String> {
+pub(crate) fn hosts(app: &App) -> BTreeSet<String> {
     routes(app).flat_map(|route| route.hosts).collect()
 }
 

@@ -7,10 +7,11 @@ mod dns;
 mod exposure;
 mod forward_auth;
 mod frameworks;
-mod hosts;
+pub(crate) mod hosts;
 mod http;
 mod members;
 mod ports;
+mod published;
 mod topology;
 mod traffic_split;
 

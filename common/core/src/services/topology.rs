@@ -20,7 +20,7 @@ pub struct Topology {
     /// The ports of local tasks to which the gateways of all nodes connect.
     pub served: BTreeSet<ServedPort>,
     /// The ports of local tasks that have only a VIP, each with the address of a node that has a
-    /// client for it.
+    /// client for it, and the ports that are published to restricted agents.
     pub served_to: BTreeSet<(Ipv4Addr, ServedPort)>,
     /// The tasks behind each service address of those networks, by network and address.
     pub services: BTreeMap<(String, Ipv4Addr), Vec<Member>>,
@@ -28,6 +28,8 @@ pub struct Topology {
     pub peers: BTreeSet<AgentId>,
     /// Whether other nodes may depend on this node to reach each other.
     pub is_relay: bool,
+    /// The subnets of the other nodes that are restricted. Their gateways reach only `served_to`.
+    pub restricted: Vec<Ipv4Cidr>,
 }
 
 impl Topology {
@@ -56,7 +58,14 @@ impl Topology {
         let spans: Vec<BTreeSet<&AgentId>> = networks.values().map(nodes_of).collect();
         let (local_ports, published) = served_ports(table, is_local);
         let (mut served, mut served_to) = (BTreeSet::new(), BTreeSet::new());
+        let others = cluster.nodes.iter().filter(|node| node.id != *id);
+        let restricted = Vec::from_iter(
+            others.filter_map(|node| Some((node, cluster.restricted.get(&node.id)?))),
+        );
         for (port, service_port) in local_ports {
+            let servers =
+                restricted.iter().filter(|(_, published)| published.narrow(service_port).is_some());
+            served_to.extend(servers.map(|(node, _)| (node.subnet.gateway(), port)));
             if service_port.is_used_by_nodes() {
                 served.insert(port);
                 continue;
@@ -69,8 +78,14 @@ impl Topology {
         let publishers = nodes_of(&published);
         let everyone = || cluster.nodes.iter().map(|node| &node.id);
         let mut peers: BTreeSet<&AgentId> =
-            if publishers.contains(id) { everyone().collect() } else { publishers.clone() };
+            if publishers.contains(id) || cluster.restricted.contains_key(id) {
+                everyone().collect()
+            } else {
+                publishers.clone()
+            };
         peers.extend(spans.iter().filter(|span| span.contains(id)).flatten());
+        // A restricted agent lacks the table from which it could tell who needs a tunnel to it.
+        peers.extend(restricted.iter().map(|(node, _)| &node.id));
         if cluster.check {
             peers.extend(cluster.check_peers(id));
         }
@@ -112,6 +127,7 @@ impl Topology {
             served,
             served_to,
             is_relay,
+            restricted: restricted.iter().map(|(node, _)| node.subnet).collect(),
             peers: peers.into_iter().filter(|peer| *peer != id).cloned().collect(),
         })
     }

@@ -70,8 +70,7 @@ pub(super) fn mark_misplaced(state: &mut State, agent_id: &AgentId) {
     if ids.is_empty() {
         return;
     }
-    let (attributes, roles) = (state.placement_attributes(agent_id), state.roles_of(agent_id));
-    let mut fit = scheduler::AgentFit::new(attributes, roles);
+    let mut fit = scheduler::AgentFit::of(state, agent_id);
     let draining = state.is_draining(agent_id);
     let results: Vec<(InstanceId, Option<String>)> = ids
         .into_iter()

@@ -105,8 +105,7 @@ fn check(
     if !state.missing_secrets(app).is_empty() {
         return Err(RefusedAssignment::SecretMissing);
     }
-    let mut fit =
-        scheduler::AgentFit::new(state.placement_attributes(&agent.id), state.roles_of(&agent.id));
+    let mut fit = scheduler::AgentFit::of(state, &agent.id);
     // The rules of jobs are not among the affinities of apps.
     let breaks_affinity = || {
         (has_affinities || !instance.owner.is_app())

@@ -105,6 +105,11 @@ pub(super) fn stored_agent(state: &State, agent: Agent) -> Agent {
         tunnel: agent.tunnel.filter(|_| state.supports(NETWORKS)),
         storage: agent.storage.filter(|_| state.supports(VOLUMES)),
         level: if state.supports(DOCKER_LIFECYCLE) { agent.level } else { 0 },
+        registry_logins: if state.supports(crate::level::DEPLOY_ROLE) {
+            agent.registry_logins
+        } else {
+            Vec::new()
+        },
         ..agent
     }
 }

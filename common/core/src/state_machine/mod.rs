@@ -26,9 +26,11 @@ mod networks;
 mod projects;
 mod removal;
 mod resize;
+mod restrictions;
 mod retention;
 mod rollback;
 mod rollouts;
+mod rotation;
 mod runs;
 mod scaling;
 mod scope;
@@ -113,7 +115,14 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::RemoveNode { node_id, join_secret_sha256, sealed } => {
             removal::remove_node(state, node_id, join_secret_sha256, sealed.as_ref())
         }
-        Command::ReplaceKeys { keys } => removal::replace_keys(state, keys),
+        Command::ReplaceKeys { keys } => rotation::replace_keys(state, keys),
+        Command::ChangeGrants { group, add, remove } => {
+            Ok(users::change_grants(state, group, add, remove))
+        }
+        Command::Restrict(change) => restrictions::change(state, change),
+        Command::RequestRotation => Ok(rotation::request(state)),
+        Command::ConfirmCa { node_id, ca } => Ok(rotation::confirm_ca(state, node_id, ca)),
+        Command::ExposeCertificates { secrets } => Ok(rotation::expose(state, secrets)),
         Command::RegisterAgent { agent } => membership::register_agent(state, agent),
         Command::SetReachable { agent_id, reachable } => {
             unreachable::set_reachable(state, agent_id, *reachable)

@@ -1,13 +1,13 @@
-//! Removes nodes, and replaces the keys that a removed node knew.
+//! Removes nodes.
 
 use super::lost_node::{self, Awaited};
 use super::membership::rotate_token;
-use super::{instances, networks, retention, volume_owners};
+use super::{instances, networks, retention, rotation, volume_owners};
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::model::{
-    Instance, InstanceId, NewKeys, NodeId, NodeRole, NodeTombstone, PREVIOUS_CAS_MAX, REMOVED_MAX,
-    Reservation, SealedToken, State,
+    Instance, InstanceId, NodeId, NodeRole, NodeTombstone, REMOVED_MAX, Reservation, SealedToken,
+    State,
 };
 
 /// Removes a node's membership, its copy of the data key, and its agent with all tasks.
@@ -31,14 +31,19 @@ pub(super) fn remove_node(
     }
     let mut events = rotate_token(state, digest, sealed)?;
     state.nodes.remove(node_id);
-    let removed = NodeTombstone { name: name.clone(), master: is_master, at: state.now };
+    // `recover` and `restore` remove a master but leave its agent.
+    let was_master = state.supports(crate::level::KEY_ROTATION)
+        && state.removed.get(node_id).is_some_and(|earlier| earlier.master);
+    let removed =
+        NodeTombstone { name: name.clone(), master: is_master || was_master, at: state.now };
     state.removed.insert(node_id.clone(), removed);
     prune_removed_nodes(state);
     if let Some(key) = &mut state.data_key {
         key.copies.remove(node_id);
     }
-    if let Some(cluster) = state.cluster.as_mut().filter(|_| is_master) {
-        cluster.rotation_due = true;
+    state.rotations.outdated.remove(node_id);
+    if is_master {
+        rotation::request(state);
     }
     events.push(Event::NodeRemoved { node_id: node_id.clone(), name });
     let agent_name = state.agent_name(&agent_id);
@@ -70,6 +75,7 @@ pub(super) fn remove_node(
     }
     state.agents.remove(&agent_id);
     state.unreachable_since.remove(&agent_id);
+    state.restricted.remove(&agent_id);
     state.dropouts.remove(&agent_id);
     state.agent_settings.remove(&agent_id);
     state.draining.remove(&agent_id);
@@ -91,40 +97,6 @@ fn prune_removed_nodes(state: &mut State) {
         let Some(oldest) = oldest.map(|(id, _)| id.clone()) else { return };
         state.removed.remove(&oldest);
     }
-}
-
-/// Replaces the CA, the data key and the join secret.
-pub(super) fn replace_keys(state: &mut State, keys: &NewKeys) -> Result<Vec<Event>, Rejection> {
-    if state.data_key.as_ref().is_none_or(|current_key| current_key.id != keys.replaces) {
-        return Err(Rejection::OtherDataKey);
-    }
-    let same_secrets = state.secrets.len() == keys.secrets.len()
-        && state.secrets.iter().all(|(name, record)| {
-            keys.secrets.get(name).is_some_and(|(version, _)| *version == record.version)
-        });
-    if !same_secrets {
-        return Err(Rejection::SecretsChanged);
-    }
-    let cluster = state.cluster.as_mut().ok_or(Rejection::NotBootstrapped)?;
-    let previous_ca = std::mem::replace(&mut cluster.ca_certificate, keys.ca_certificate.clone());
-    cluster.previous.push(previous_ca);
-    if cluster.previous.len() > PREVIOUS_CAS_MAX as usize {
-        cluster.previous.remove(0);
-    }
-    cluster.ca_key = Some(keys.ca_key.clone());
-    cluster.join_token = Some(keys.join_token.clone());
-    cluster.join_secret_sha256 = keys.join_secret_sha256.clone();
-    cluster.rotation_due = false;
-    for (name, (_, value)) in &keys.secrets {
-        if let Some(record) = state.secrets.get_mut(name) {
-            // The value is the same, so neither its version nor its times change.
-            record.value = value.clone();
-        }
-    }
-    let mut data_key = keys.data_key.clone();
-    data_key.copies.retain(|id, _| state.nodes.contains_key(id));
-    state.data_key = Some(data_key);
-    Ok(vec![Event::KeysReplaced, Event::TokenRotated])
 }
 
 #[cfg(test)]

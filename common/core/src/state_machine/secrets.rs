@@ -3,7 +3,7 @@
 
 use crate::command::Rejection;
 use crate::event::Event;
-use crate::model::{DataKey, NodeId, Sealed, SecretRecord, State, is_contents_secret};
+use crate::model::{DataKey, NodeId, NodeRole, Sealed, SecretRecord, State, is_contents_secret};
 use std::collections::BTreeMap;
 
 /// Maximum number of secrets.
@@ -26,6 +26,9 @@ pub(super) fn store_data_key(
     }
     let key = state.data_key.get_or_insert_with(empty_key);
     key.copies.insert(node_id.clone(), copy.clone());
+    if state.nodes.get(node_id).is_some_and(|node| node.role == NodeRole::Master) {
+        state.rotations.outdated.remove(node_id);
+    }
     Ok(Vec::new())
 }
 
@@ -71,6 +74,7 @@ pub(super) fn check(
 }
 
 pub(super) fn insert(state: &mut State, name: &str, value: &Sealed) {
+    state.rotations.exposed.remove(name);
     let now = state.now;
     let record = state.secrets.entry(name.to_string()).or_insert_with(|| SecretRecord {
         value: value.clone(),
@@ -84,6 +88,7 @@ pub(super) fn insert(state: &mut State, name: &str, value: &Sealed) {
 }
 
 pub(super) fn remove(state: &mut State, name: &str) -> Result<Vec<Event>, Rejection> {
+    state.rotations.exposed.remove(name);
     match state.secrets.remove(name) {
         Some(_) => Ok(Vec::new()),
         None => Err(Rejection::SecretUnknown(name.to_string())),

@@ -3,11 +3,14 @@
 use crate::command::{Rejection, UserChange};
 use crate::event::Event;
 use crate::level;
-use crate::model::{State, User, is_login};
+use crate::model::{Grant, GroupId, State, User, UserToken, is_login, token_id};
+use std::collections::BTreeSet;
 
 /// Maximum number of users. `TOKENS_MAX` limits each user's API tokens and logins separately.
 const USERS_MAX: u32 = 1000;
 const TOKENS_MAX: u32 = 100;
+/// Beyond this number, a token's ancestors that no longer exist are dropped.
+const ANCESTORS_MAX: usize = 16;
 
 pub(super) fn change(
     state: &mut State,
@@ -39,6 +42,7 @@ pub(super) fn change(
             user
         }
         UserChange::PutToken { name: token_name, token } => {
+            let ancestors = ancestors_of(state, token)?;
             let user = state.users.get_mut(name).ok_or_else(unknown)?;
             // The new token has the date, of which cluster time may be far ahead.
             let now = if has_dates { now.min(token.created_at) } else { now };
@@ -52,20 +56,58 @@ pub(super) fn change(
                 let oldest = oldest.ok_or(Rejection::TokensFull { max: TOKENS_MAX })?.0.clone();
                 user.tokens.remove(&oldest);
             }
-            user.tokens.insert(token_name.clone(), token.clone());
+            user.tokens.insert(token_name.clone(), UserToken { ancestors, ..token.clone() });
             user
         }
-        UserChange::RemoveToken { name: token_name } => {
+        UserChange::RemoveToken { name: token_name, derived } => {
+            let id = token_id(name, token_name);
             let user = state.users.get_mut(name).ok_or_else(unknown)?;
-            let token = (name.to_string(), token_name.clone());
-            user.tokens
-                .remove(token_name)
-                .ok_or(Rejection::TokenUnknown { user: token.0, name: token.1 })?;
-            user
+            let mut has_removed = user.tokens.remove(token_name).is_some();
+            for user in state.users.values_mut().filter(|_| *derived) {
+                let count = user.tokens.len();
+                user.tokens.retain(|_, token| !token.ancestors.contains(&id));
+                if user.tokens.len() < count {
+                    user.version += 1;
+                    has_removed = true;
+                }
+            }
+            state.users.get_mut(name).filter(|_| has_removed).ok_or_else(|| unknown_token(&id))?
         }
     };
     user.version += 1;
     Ok(Vec::new())
+}
+
+pub(super) fn change_grants(
+    state: &mut State,
+    group: &GroupId,
+    add: &[Grant],
+    remove: &[Grant],
+) -> Vec<Event> {
+    let grants = state.grants.entry(group.clone()).or_default();
+    grants.extend(add.iter().cloned());
+    grants.retain(|grant| !remove.contains(grant));
+    state.grants.retain(|_, grants| !grants.is_empty());
+    Vec::new()
+}
+
+fn unknown_token(id: &str) -> Rejection {
+    let (user, name) = id.split_once('/').unwrap_or_default();
+    Rejection::TokenUnknown { user: user.into(), name: name.into() }
+}
+
+/// A new token names only its parent, which must not have been revoked during the request.
+fn ancestors_of(state: &State, token: &UserToken) -> Result<BTreeSet<String>, Rejection> {
+    let Some(id) = token.ancestors.first().filter(|_| state.supports(level::KEY_ROTATION)) else {
+        return Ok(BTreeSet::new());
+    };
+    let parent = state.token(id).ok_or_else(|| unknown_token(id))?;
+    let mut ancestors = parent.ancestors.clone();
+    if ancestors.len() >= ANCESTORS_MAX {
+        ancestors.retain(|id| state.token(id).is_some());
+    }
+    ancestors.insert(id.clone());
+    Ok(ancestors)
 }
 
 #[cfg(test)]
@@ -78,7 +120,12 @@ mod tests {
         let mut state = State { now: Time(10), ..State::default() };
         let mut act =
             |name: &str, user_change: UserChange| change(&mut state, name, &user_change).map(drop);
-        let token = |expires_at| UserToken { sha256: "ab".into(), created_at: Time(1), expires_at };
+        let token = |expires_at| UserToken {
+            sha256: "ab".into(),
+            created_at: Time(1),
+            expires_at,
+            ancestors: [].into(),
+        };
         let put = |password: Option<&str>| UserChange::Put {
             password: password.map(str::to_string),
             permissions: Some([(GroupId::root(), Role::View)].into()),
@@ -90,7 +137,7 @@ mod tests {
         assert_eq!(act("joe", put(None)), Ok(()));
         assert_eq!(act("joe", add("old", Some(Time(10)))), Ok(()));
         assert_eq!(act("joe", add("ci", None)), Ok(()));
-        let remove_token = UserChange::RemoveToken { name: "old".into() };
+        let remove_token = UserChange::RemoveToken { name: "old".into(), derived: false };
         let unknown = Rejection::TokenUnknown { user: "joe".into(), name: "old".into() };
         assert_eq!(act("joe", remove_token), Err(unknown), "it has expired");
         assert_eq!(act("ann", UserChange::Remove), Err(Rejection::UserUnknown("ann".into())));

@@ -62,6 +62,12 @@ impl<'a> Relocation<'a> {
             if owner == to {
                 return Err(reject(to, "the volume is already there"));
             }
+            if let Some(node) = [owner, to].into_iter().find(|node| state.is_restricted(node)) {
+                return Err(reject(
+                    node,
+                    "it is restricted; use `bramble volume export` and `import`",
+                ));
+            }
             if !state.is_reachable(owner) {
                 let reason = "it holds the data and is unreachable; see `bramble volume failover`";
                 return Err(reject(owner, reason));
@@ -82,7 +88,7 @@ impl<'a> Relocation<'a> {
         {
             return Err(reject(to, &conflict.describe()));
         }
-        let mut fit = AgentFit::new(state.placement_attributes(to), state.roles_of(to));
+        let mut fit = AgentFit::of(state, to);
         if let Some(app) =
             self.apps.iter().find(|app| fit.first_violation(app, &agent.name).is_some())
         {

@@ -71,7 +71,7 @@ fn plan<'a>(
     }
     let users = state.volume_group([id]).1;
     let is_acceptable = |to: &AgentId| {
-        let mut fit = AgentFit::new(state.placement_attributes(to), state.roles_of(to));
+        let mut fit = AgentFit::of(state, to);
         let host = state.agent_name(to);
         state.is_reachable(to)
             && !state.is_draining(to)

@@ -153,7 +153,7 @@ fn standbys<'a>(state: &'a State, id: &VolumeId, volume: &VolumeRecord) -> BTree
 }
 
 fn can_run(state: &State, agent: &Agent, users: &[VolumeUser<'_>]) -> bool {
-    let mut fit = AgentFit::new(state.placement_attributes(&agent.id), state.roles_of(&agent.id));
+    let mut fit = AgentFit::of(state, &agent.id);
     users.iter().all(|user| fit.first_violation(user.app, &agent.name).is_none())
 }
 
@@ -169,6 +169,7 @@ fn new_replica<'a>(
         volume.node.as_ref() != Some(agent_id)
             && volume.replica_state(agent_id).is_none_or(|copy| copy == ReplicaState::Former)
             && !state.is_draining(agent_id)
+            && !state.is_restricted(agent_id)
             && fault_of(reports, agent_id, id) != Some(VolumeFault::Unusable)
     };
     let mut candidates: Vec<_> =

@@ -140,6 +140,7 @@ pub fn health_check() -> HealthCheck {
 
 pub fn agent(name: &str, cpus_milli: u64, mem_mib: u64) -> Agent {
     Agent {
+        registry_logins: Vec::new(),
         storage: None,
         level: bramble_core::level::LEVEL,
         id: AgentId::new(name),

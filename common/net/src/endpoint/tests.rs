@@ -16,7 +16,7 @@ fn identity(ca: &ClusterCa, role: NodeRole) -> Identity {
 
 fn endpoint(ca: &ClusterCa, role: NodeRole) -> (Endpoint, Peer) {
     let identity = identity(ca, role);
-    let peer = Peer { node_id: identity.key.node_id(), role };
+    let peer = Peer { node_id: identity.key.node_id(), role, is_restricted: false };
     (Endpoint::bind(ANY_PORT.into(), Some(identity)).expect("binds"), peer)
 }
 
@@ -285,7 +285,7 @@ fn certified(ca: &ClusterCa, key: &NodeKey) -> Identity {
 }
 
 /// A node that was off while the CA was replaced still trusts its pinned masters, and no others.
-/// They trust the node as long as they know the previous CA, and issue it a new certificate.
+/// They trust the node by its key, and issue it a new certificate.
 #[tokio::test]
 async fn a_pinned_master_is_trusted_after_the_ca_was_replaced() {
     let (old, new) = (
@@ -302,7 +302,7 @@ async fn a_pinned_master_is_trusted_after_the_ca_was_replaced() {
 
     for (master, trusted) in [(pinned, true), (stranger, false)] {
         let master = Endpoint::bind(local(), Some(certified(&new, master))).expect("binds");
-        master.set_extra_cas(vec![old.certificate().to_vec()]).expect("trusts the CA");
+        master.pin([offline_key.node_id()].into()).expect("pins");
         let at = master.local_addr().expect("bound");
         let dialled = offline_node.connect(at, Alpn::Raft, None).await;
         assert_eq!(dialled.is_ok(), trusted, "{dialled:?}");
@@ -326,7 +326,7 @@ async fn a_pinned_master_is_trusted_after_the_ca_was_replaced() {
     let restarted = Endpoint::bind(local(), Some(certified(&new, offline_key))).expect("binds");
     restarted.persist_in(dir.path()).expect("persists");
     let master = Endpoint::bind(local(), Some(certified(&old, pinned))).expect("binds");
-    master.set_extra_cas(vec![new.certificate().to_vec()]).expect("trusts the CA");
+    master.pin([offline_key.node_id()].into()).expect("pins");
     let at = master.local_addr().expect("bound");
     restarted.connect(at, Alpn::Raft, None).await.expect("the pins were persisted");
 }
@@ -372,4 +372,39 @@ async fn an_agent_on_loopback_and_its_master_use_large_packets() {
         }
     };
     tokio::time::timeout(std::time::Duration::from_secs(60), probed).await.expect("larger packets");
+}
+
+#[tokio::test]
+async fn a_retired_ca_identifies_a_new_master_but_admits_only_members_in_their_role() {
+    let (old, new) = (ca(), ca());
+    let bind =
+        |identity| Arc::new(Endpoint::bind(([127, 0, 0, 1], 0).into(), Some(identity)).unwrap());
+    let (first, member) = (identity(&old, NodeRole::Full), identity(&old, NodeRole::Agent));
+    let master = bind(first.clone());
+    let at = master.local_addr().unwrap();
+    let forger = bind(identity(&old, NodeRole::Full));
+    let early = forger.connect(at, Alpn::Peer, None).await.unwrap();
+    tokio::spawn(master.clone().close_when_untrusted(master.accept().await.unwrap().connection));
+    tokio::task::yield_now().await;
+
+    let renewed = certified(&new, &first.key);
+    let trust = MasterTrust {
+        ca: renewed.ca.clone(),
+        agents: [(member.key.node_id(), false)].into(),
+        retired_chains: vec![[first.certificate, first.ca]],
+        ..<_>::default()
+    };
+    master.set_master_trust(trust).unwrap();
+    master.renew(renewed.certificate, renewed.ca).unwrap();
+    assert!(early.connection.closed().await.to_string().contains("the CA was replaced"));
+    let promoted = bind(certified(&old, &member.key));
+    for refused in [&forger, &promoted] {
+        if let Ok(link) = refused.connect(at, Alpn::Peer, None).await {
+            link.connection.closed().await;
+        }
+        assert!(master.connect(refused.local_addr().unwrap(), Alpn::Agent, None).await.is_err());
+    }
+    let returning = bind(member);
+    let _link = returning.connect(at, Alpn::Agent, None).await.unwrap();
+    assert_eq!(master.accept().await.unwrap().alpn, Alpn::Agent);
 }

@@ -2,16 +2,29 @@
 
 use super::{Alpn, ClientConfigs, Endpoint, EndpointError};
 use crate::pki::identity::Identity;
-use crate::tls::{self, NodeTrustStore, Trust};
+use crate::tls::{self, NodeTrustStore, RetiredCertificates, Trust};
 use crate::transport;
 use bramble_core::model::NodeId;
 use bramble_storage::write_private;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
 /// File next to the identity that lists the IDs of the pinned masters.
 const PINNED_FILE: &str = "masters";
+
+/// What a master derives from the cluster's state. Certificates are in DER.
+#[derive(Default)]
+pub struct MasterTrust {
+    pub ca: Vec<u8>,
+    /// Whether each is restricted.
+    pub agents: BTreeMap<NodeId, bool>,
+    pub removed: BTreeSet<NodeId>,
+    /// This master's certificates from earlier CAs, each with its CA.
+    pub retired_chains: Vec<[Vec<u8>; 2]>,
+    /// Whether a member has missed a rotation.
+    pub has_outdated_members: bool,
+}
 
 impl Endpoint {
     /// Sets the identity. New links present its certificate and trust its CA.
@@ -27,8 +40,12 @@ impl Endpoint {
         let names = Alpn::ALL.map(|alpn| alpn.as_str().as_bytes());
         let crypto = tls::server_config(&identity, trust_store.clone(), &names);
         let server = transport::server_config(crypto.map_err(EndpointError::Tls)?, self.options);
-        let client =
-            |alpn| self.client_config(Some(&identity), alpn, Trust::Nodes(trust_store.clone()));
+        let of_members =
+            Arc::new(NodeTrustStore { removed: BTreeSet::new(), ..(*trust_store).clone() });
+        let client = |alpn| {
+            let servers = if alpn == Alpn::Raft { &trust_store } else { &of_members };
+            self.client_config(Some(&identity), alpn, Trust::Nodes(servers.clone()))
+        };
         let (agent, raft) = (client(Alpn::Agent)?, client(Alpn::Raft)?);
         let (api, peer, kv) = (client(Alpn::Api)?, client(Alpn::Peer)?, client(Alpn::Kv)?);
         let configs = Arc::new(ClientConfigs { identity, agent, raft, api, peer, kv });
@@ -75,8 +92,8 @@ impl Endpoint {
     pub fn pin(&self, masters: BTreeSet<NodeId>) -> Result<(), EndpointError> {
         let _one_at_a_time = self.trust_update.lock();
         let text: String = masters.iter().map(|id| format!("{id}\n")).collect();
-        let cas = self.trust_store.read().cas.clone();
-        if self.set_trust_store(NodeTrustStore { cas, pinned: masters })?
+        let current = self.trust_store.read().clone();
+        if self.set_trust_store(NodeTrustStore { pinned: masters, ..current })?
             && let Some(directory) = self.directory.get()
             && let Err(error) = write_private(&directory.join(PINNED_FILE), text.as_bytes())
         {
@@ -85,14 +102,40 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Trusts these CAs (DER) in addition to the node's own CA.
+    /// Trusts the current CA and the keys of members. No earlier CA is trusted, because a removed master
+    /// may have its key.
     ///
     /// # Errors
     /// When a certificate is invalid.
-    pub fn set_extra_cas(&self, cas: Vec<Vec<u8>>) -> Result<(), EndpointError> {
+    pub fn set_master_trust(&self, trust: MasterTrust) -> Result<(), EndpointError> {
         let _one_at_a_time = self.trust_update.lock();
         let pinned = self.trust_store.read().pinned.clone();
-        self.set_trust_store(NodeTrustStore { cas, pinned }).map(drop)
+        let MasterTrust { ca, agents, removed, retired_chains, has_outdated_members } = trust;
+        let retired = RetiredCertificates {
+            chains: retired_chains,
+            guess_for: has_outdated_members.then_some(Alpn::Agent.as_str()),
+        };
+        self.set_trust_store(NodeTrustStore { cas: vec![ca], pinned, agents, removed, retired })
+            .map(drop)
+    }
+
+    /// Runs until an incoming link is closed, and closes it if it relies on a CA that has been replaced.
+    pub async fn close_when_untrusted(self: Arc<Self>, connection: quinn::Connection) {
+        let mut renewed = self.renewed.subscribe();
+        loop {
+            tokio::select! {
+                _ = connection.closed() => return,
+                _ = renewed.changed() => {}
+            }
+            let chain = super::peer_certificates(&connection);
+            let is_known =
+                chain.first().is_none_or(|leaf| self.trust_store.read().verify(leaf).is_ok());
+            if !is_known
+                && !self.identity().is_some_and(|own| super::issued_by(&connection, &own.ca))
+            {
+                connection.close(super::CLOSE_NO_CERTIFICATE.into(), b"the CA was replaced");
+            }
+        }
     }
 
     /// Replaces the trust store and returns whether it changed.
@@ -126,6 +169,7 @@ impl Endpoint {
             renewed.replace(directory).map_err(EndpointError::Renewal)?;
         }
         self.set_identity(renewed)?;
+        self.renewed.send_replace(());
         tracing::warn!("renewed this node's certificate because the cluster CA was replaced");
         Ok(())
     }

@@ -4,9 +4,9 @@
 //! Raspberry Pi does not know the time at boot. To revoke a node, remove it from the cluster's
 //! membership.
 
-use super::certificate::{CertificateError, cluster_id_of, role_text};
+use super::certificate::{CertificateError, RESTRICTED_ROLE, cluster_id_of, role_text};
 use super::identity::{IdentityError, NodeKey};
-use bramble_core::model::{NodeId, NodeRole, Sealed};
+use bramble_core::model::{Node, NodeId, NodeRole, Sealed};
 use bramble_io::SealError;
 use bramble_protocol::codec::{CodecError, from_bytes, to_bytes};
 use bramble_protocol::secret::Secret;
@@ -73,6 +73,7 @@ pub enum CaError {
 }
 
 /// The cluster CA, including its private key.
+#[derive(Clone)]
 pub struct ClusterCa {
     key: NodeKey,
     certificate: Vec<u8>,
@@ -145,11 +146,29 @@ impl ClusterCa {
         node_id: &NodeId,
         role: NodeRole,
     ) -> Result<Vec<u8>, CaError> {
+        self.sign(public_key_spki, node_id, role_text(role))
+    }
+
+    /// Like [`ClusterCa::issue`], for a member that may be a restricted agent.
+    pub fn issue_to(&self, node: &Node, is_restricted: bool) -> Result<Vec<u8>, CaError> {
+        self.sign(
+            &node.public_key,
+            &node.id,
+            if is_restricted { RESTRICTED_ROLE } else { role_text(node.role) },
+        )
+    }
+
+    fn sign(
+        &self,
+        public_key_spki: &[u8],
+        node_id: &NodeId,
+        role: &str,
+    ) -> Result<Vec<u8>, CaError> {
         let subject_key = SubjectPublicKeyInfo::from_der(public_key_spki)
             .map_err(|source| CaError::PublicKey { bytes: public_key_spki.len(), source })?;
         let mut params = base_params();
         params.distinguished_name.push(DnType::CommonName, node_id.as_str());
-        params.distinguished_name.push(DnType::OrganizationalUnitName, role_text(role));
+        params.distinguished_name.push(DnType::OrganizationalUnitName, role);
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =

@@ -7,6 +7,9 @@ use bramble_core::model::{NodeId, NodeRole};
 use thiserror::Error;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+/// The role of a restricted agent. Earlier versions do not know it, and so refuse the node.
+pub(super) const RESTRICTED_ROLE: &str = "restricted";
+
 #[derive(Debug, Error)]
 pub enum CertificateError {
     #[error("failed to parse a certificate of {bytes} bytes")]
@@ -28,6 +31,8 @@ pub enum CertificateError {
 pub struct Peer {
     pub node_id: NodeId,
     pub role: NodeRole,
+    /// Only an agent can be.
+    pub is_restricted: bool,
 }
 
 impl Peer {
@@ -80,9 +85,11 @@ pub fn peer_of(certificate: &[u8]) -> Result<Peer, CertificateError> {
         .next()
         .and_then(|unit| unit.as_str().ok())
         .ok_or(CertificateError::Missing { field: "role (organizational unit)" })?;
-    let role =
-        role_from_text(role).ok_or_else(|| CertificateError::UnknownRole(role.to_string()))?;
-    Ok(Peer { node_id: key_id, role })
+    let is_restricted = role == RESTRICTED_ROLE;
+    let role = role_from_text(role)
+        .or(is_restricted.then_some(NodeRole::Agent))
+        .ok_or_else(|| CertificateError::UnknownRole(role.to_string()))?;
+    Ok(Peer { node_id: key_id, role, is_restricted })
 }
 
 /// Reads the cluster ID from a CA certificate (DER).

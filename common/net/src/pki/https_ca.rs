@@ -91,6 +91,14 @@ impl HttpsCa {
         Ok(HttpsCa { certificate, cross_certificates: certificates, issuer })
     }
 
+    /// Whether bramble has generated this CA, as opposed to an administrator.
+    pub fn is_generated(&self) -> bool {
+        let name = name_of(&self.certificate);
+        name.is_some_and(|name| {
+            name.iter().any(|(_, value)| *value == DnValue::Utf8String(NAME.into()))
+        })
+    }
+
     /// Cross-signs the next CA, so that clients that trust this CA also trust the next. Returns the
     /// next CA with the cross-certificates appended.
     ///

@@ -12,6 +12,7 @@ use std::str::FromStr;
 use thiserror::Error;
 
 const PREFIX: &str = "BRAMBLE-1-";
+const AGENT_PREFIX: &str = "BRAMBLE-A1-";
 const SECRET_BYTES: usize = 16;
 const CHECKSUM_BYTES: usize = 4;
 const CA_SHORT_BYTES: usize = 6;
@@ -44,6 +45,8 @@ pub struct JoinToken {
     pub ca_sha256: [u8; 32],
     /// Any host that knows this secret may join.
     pub secret: [u8; SECRET_BYTES],
+    /// Tells the node to start as a restricted agent. The cluster goes by the secret.
+    pub is_restricted: bool,
 }
 
 impl JoinToken {
@@ -54,7 +57,7 @@ impl JoinToken {
     pub fn generate(ca_der: &[u8]) -> Result<JoinToken, TokenError> {
         let mut secret = [0; SECRET_BYTES];
         OsRng.try_fill_bytes(&mut secret).map_err(|_| TokenError::Randomness)?;
-        Ok(JoinToken { ca_sha256: Sha256::digest(ca_der).into(), secret })
+        Ok(JoinToken { ca_sha256: Sha256::digest(ca_der).into(), secret, is_restricted: false })
     }
 
     /// Returns whether the token is for this CA certificate (DER). After a CA replacement, earlier
@@ -120,7 +123,8 @@ impl Eq for JoinToken {}
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (ca, secret) = (hex::encode(self.ca_sha256), hex::encode(self.secret));
-        write!(f, "{PREFIX}{ca}-{secret}{}", hex::encode(self.checksum()))
+        let prefix = if self.is_restricted { AGENT_PREFIX } else { PREFIX };
+        write!(f, "{prefix}{ca}-{secret}{}", hex::encode(self.checksum()))
     }
 }
 
@@ -139,14 +143,15 @@ impl FromStr for JoinToken {
         if !parts.next().is_some_and(|name| name.eq_ignore_ascii_case("BRAMBLE")) {
             return Err(TokenError::Prefix);
         }
-        match parts.next() {
-            Some("1") => {}
+        let is_restricted = match parts.next() {
+            Some("1") => false,
+            Some("A1" | "a1") => true,
             Some(version) => return Err(TokenError::Version(version.to_string())),
             None => return Err(TokenError::Prefix),
-        }
+        };
         let ca = digits("CA hash", parts.next().unwrap_or_default(), CA_HEX)?;
         let rest = digits("secret", parts.next().unwrap_or_default(), SECRET_HEX)?;
-        let mut token = JoinToken { ca_sha256: [0; 32], secret: [0; SECRET_BYTES] };
+        let mut token = JoinToken { ca_sha256: [0; 32], secret: [0; SECRET_BYTES], is_restricted };
         token.ca_sha256.copy_from_slice(&ca);
         token.secret.copy_from_slice(&rest[..SECRET_BYTES]);
         if token.checksum() != rest[SECRET_BYTES..] {
@@ -173,7 +178,7 @@ mod tests {
     use super::*;
 
     fn token() -> JoinToken {
-        JoinToken { ca_sha256: [0xab; 32], secret: [0x5c; SECRET_BYTES] }
+        JoinToken { ca_sha256: [0xab; 32], secret: [0x5c; SECRET_BYTES], is_restricted: false }
     }
 
     #[test]

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AgentView {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restriction: Option<RestrictionView>,
     pub id: String,
     pub name: String,
     /// As recorded in the cluster's state.
@@ -124,6 +126,9 @@ pub struct AgentPatch {
     /// An empty list offers resources to all roles.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roles: Option<Vec<String>>,
+    /// Only for a restricted agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restriction: Option<RestrictionView>,
 }
 
 /// One item of `GET /v1/bramble/usage`.
@@ -168,4 +173,26 @@ pub struct DrainTask {
     #[serde(default)]
     pub stranded: bool,
     pub message: String,
+}
+
+/// What a restricted agent gets. In a change, each field that is present replaces the current value.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RestrictionView {
+    /// The apps and groups that it may run.
+    pub run: Option<Vec<String>>,
+    /// The hostnames and service ports that it serves.
+    pub publish: Option<Vec<String>>,
+    /// `HOST:PORT`, at which a leader behind NAT contacts it.
+    pub address: Option<String>,
+}
+
+/// Body of `POST /v1/bramble/token/agents`.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AgentTokenRequest {
+    /// A duration; the default is `24h`.
+    pub ttl: Option<String>,
+    /// `HOST` or `HOST:PORT` of the new node, if the masters are behind NAT.
+    pub address: Option<String>,
 }

@@ -82,6 +82,21 @@ pub struct RemovedNode {
     pub tasks: u64,
 }
 
+/// Response to `POST /v1/bramble/keys/rotate`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RotatedKeys {
+    /// The nodes that have not received the new CA yet.
+    pub outdated_nodes: Vec<String>,
+    pub has_new_https_ca: bool,
+    /// The secrets with the ACME certificates that are ordered again.
+    pub reordered_certificates: Vec<String>,
+    /// The secrets that the lost node may have had, and that bramble cannot replace.
+    pub exposed_secrets: Vec<String>,
+    /// The users whose password hashes the lost node had.
+    pub exposed_passwords: Vec<String>,
+}
+
 /// `GET /v1/bramble/token`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Token {

@@ -40,6 +40,9 @@ pub struct TokenView {
     /// Absent if the token never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
+    /// The tokens with which it was created, directly or indirectly, as `USER/NAME`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub derived_from: Vec<String>,
 }
 
 /// Response to `PUT /v1/bramble/users/{user}/tokens/{token}`. No other response contains the token.
@@ -101,4 +104,21 @@ pub struct TokenChange {
     /// Allows the new token to outlive the token that authenticated the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub current_password: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct GrantView {
+    pub group: String,
+    pub grant: String,
+}
+
+/// Body of `PATCH /v1/bramble/grants`. A grant has a form such as `port:443`.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GrantChange {
+    pub group: String,
+    #[serde(default)]
+    pub add: Vec<String>,
+    #[serde(default)]
+    pub remove: Vec<String>,
 }

@@ -254,8 +254,8 @@ operations! {
     "/v1/bramble/whoami/tokens/{token}" (token) Leader {
         /// Create a token for the current user
         PUT CreateOwnToken: Own, TokenChange => 201 NewToken;
-        /// Revoke a token of the current user
-        DELETE RevokeOwnToken: Own => 204 Empty;
+        /// Revoke a token of the current user, and with `derived` all that were created with it
+        DELETE RevokeOwnToken: Own ?(derived: bool) => 204 Empty;
     }
     "/v1/bramble/users" () Leader {
         /// List users
@@ -270,8 +270,14 @@ operations! {
     "/v1/bramble/users/{user}/tokens/{token}" (user, token) Leader {
         /// Create a token for a user
         PUT CreateToken: Trusted, TokenChange => 201 NewToken;
-        /// Revoke a user's token
-        DELETE RevokeToken: Trusted => 204 Empty;
+        /// Revoke a user's token, and with `derived` all that were created with it
+        DELETE RevokeToken: Trusted ?(derived: bool) => 204 Empty;
+    }
+    "/v1/bramble/grants" () Leader {
+        /// List what the role deploy may use beyond its allowlist
+        GET ListGrants: View => 200 Vec<GrantView>;
+        /// Add or remove grants of a group
+        PATCH ChangeGrants: Trusted, GrantChange => 204 Empty;
     }
     "/v1/bramble/first-user" () Leader {
         /// Get the one-time code for creating the first user
@@ -399,6 +405,14 @@ operations! {
     "/v1/bramble/token/rotate" () Leader {
         /// Replace the join token
         POST RotateJoinToken: Trusted => 200 Token;
+    }
+    "/v1/bramble/token/agents" () Leader {
+        /// Create a token with which one restricted agent can join
+        POST CreateAgentToken: Trusted, AgentTokenRequest => 201 Token;
+    }
+    "/v1/bramble/keys/rotate" () Leader {
+        /// Replace the CA, the data key and the join token. `lost` is the ID of a removed node whose HTTPS keys are replaced too
+        POST RotateKeys: Trusted ?(lost: Option<String>) => 200 RotatedKeys;
     }
     "/v1/bramble/backup" () Node {
         /// Download a backup

@@ -98,10 +98,11 @@ impl LogMerge {
 
     async fn run(&self, api: &Api, output: &Output) -> Option<()> {
         let (nodes, mut tasks) = api.store.read(|state| {
-            let nodes = state
-                .agents
-                .values()
-                .filter(|agent| self.includes_exited && agent.supports(level::APP_LOGS));
+            let nodes = state.agents.values().filter(|agent| {
+                self.includes_exited
+                    && agent.supports(level::APP_LOGS)
+                    && !state.is_restricted(&agent.id)
+            });
             (Vec::from_iter(nodes.map(|agent| agent.id.clone())), self.known_tasks(state))
         });
         let mut covered = BTreeSet::from_iter(tasks.iter().map(|(task, _)| task.clone()));

@@ -20,7 +20,7 @@ use super::transport::query::Query;
 use super::transport::reply::Reply;
 use super::{audit, endpoint, relay};
 use crate::call::RequestContext;
-use bramble_core::model::{Permissions, State, TaskId, Time};
+use bramble_core::model::{Permissions, State, TaskId, Time, UserToken, token_id};
 use bramble_master::masters::LeaderRoute;
 use bramble_master::store::Store;
 use bramble_protocol::native::WhoAmI;
@@ -174,20 +174,26 @@ pub(crate) fn token_name(call: &RequestContext) -> Option<String> {
 }
 
 /// How a user's request was authenticated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Authentication {
     Password,
-    Token { expires_at: Option<Time> },
+    Token { id: String, expires_at: Option<Time> },
 }
 
 impl Authentication {
-    /// Caps the expiry of a new token so that it cannot outlive the token that was used to create
-    /// it.
-    pub(crate) fn limit(self, requested: Option<Time>) -> Option<Time> {
-        match self {
-            Authentication::Password => requested,
-            Authentication::Token { expires_at } => requested.into_iter().chain(expires_at).min(),
-        }
+    /// Returns the record of a new token, which cannot outlive the token that was used to create it.
+    pub(crate) fn derive(
+        self,
+        token: &Secret,
+        created_at: Time,
+        expiry: Option<Time>,
+    ) -> UserToken {
+        let (ancestors, limit) = match self {
+            Authentication::Password => ([].into(), None),
+            Authentication::Token { id, expires_at } => ([id].into(), expires_at),
+        };
+        let expires_at = expiry.into_iter().chain(limit).min();
+        UserToken { sha256: token_hash(token), created_at, expires_at, ancestors }
     }
 }
 
@@ -210,10 +216,10 @@ fn kind_of(
     let hash = credentials.and_then(|credentials| credentials.token_hash());
     let Some(hash) = hash else { return Ok(Authentication::Password) };
     shared.api.store.read(|state| {
-        let mut tokens = state.users.get(&login.name).into_iter().flat_map(|u| u.tokens.values());
-        let token =
-            tokens.find(|token| token.sha256 == hash).ok_or(ApiError::InvalidCredentials)?;
-        Ok(Authentication::Token { expires_at: token.expires_at })
+        let mut tokens = state.users.get(&login.name).into_iter().flat_map(|u| &u.tokens);
+        let (name, token) =
+            tokens.find(|(_, token)| token.sha256 == hash).ok_or(ApiError::InvalidCredentials)?;
+        Ok(Authentication::Token { id: token_id(&login.name, name), expires_at: token.expires_at })
     })
 }
 

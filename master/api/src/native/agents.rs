@@ -43,13 +43,21 @@ pub(crate) async fn change(
 ) -> Result<Reply, ApiError> {
     let agent_id = call.api().store.read(|state| find(state, name).map(|a| a.id.clone()))?;
     let bytes = body::read(&call.headers, body).await?;
-    let patch: AgentPatch = serde_json::from_slice(&bytes).map_err(|error| {
+    let mut patch: AgentPatch = serde_json::from_slice(&bytes).map_err(|error| {
         let hint = r#"expected {"attributes": {"rack": "r1", "old": null}, "roles": ["*"]}"#;
         ApiError::Argument(format!("{hint}: {error}"))
     })?;
+    let restriction = patch
+        .restriction
+        .take()
+        .map(|patch| super::restrictions::command(call, &agent_id, patch))
+        .transpose()?;
     let validated = validate_patch(patch)?;
     tracing::info!(%agent_id, change = ?validated, "changing agent settings");
     change::commit(call, Command::ChangeAgent { agent_id, change: validated }).await?;
+    if let Some(command) = restriction {
+        change::commit(call, command).await?;
+    }
     one(call, name)
 }
 
@@ -144,6 +152,7 @@ fn view(state: &State, agent: &Agent, live: &LiveAgents) -> AgentView {
         roles.push(ROLE_ANY.into());
     }
     AgentView {
+        restriction: state.restricted.get(&agent.id).map(super::restrictions::view),
         id: agent.id.to_string(),
         name: agent.name.clone(),
         reachable: agent.reachable,
@@ -234,6 +243,7 @@ mod tests {
 
     fn agent(id: &str, name: &str) -> Agent {
         Agent {
+            registry_logins: Vec::new(),
             storage: None,
             level: 0,
             id: AgentId::new(id),

@@ -2,9 +2,9 @@
 
 use super::parse;
 use crate::call::RequestContext;
-use crate::change;
 use crate::error::ApiError;
 use crate::transport::reply::{self, Reply};
+use crate::{authorization, change};
 use axum::body::Body;
 use bramble_core::command::{AppChange, Command, Rejection};
 use bramble_core::level;
@@ -21,7 +21,7 @@ use http::StatusCode;
 const IMAGES_MAX: usize = 1000;
 const FEATURES: &str = "image updates";
 
-/// `POST pulls`. Anyone who may deploy could have a tag pulled, so no further permission is needed.
+/// `POST pulls`.
 pub(crate) async fn pull(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let request: PullRequest = parse(call, body).await?;
     call.require_level(level::DOCKER_LIFECYCLE, FEATURES)?;
@@ -30,6 +30,7 @@ pub(crate) async fn pull(call: &RequestContext, body: Body) -> Result<Reply, Api
             "images: list at most {IMAGES_MAX} in one request"
         )));
     }
+    authorization::permit_lookups(call, &request.images)?;
     let resolved = resolve_all(&call.api().leader()?, request).await;
     Ok(reply::json(StatusCode::OK, &resolved?))
 }
@@ -97,6 +98,7 @@ pub(crate) async fn update(
             .chain(state.apps_below(&group).map(|(_, record)| record));
         Vec::from_iter(records.map(|record| record.app.clone()))
     };
+    authorization::permit_name(call, id.as_str())?;
     if op.pull {
         image_updates::pull(&leader, &leader.store.read(selected)).await?;
     }

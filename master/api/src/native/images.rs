@@ -4,6 +4,7 @@
 //! chunk is read, so the slowest agent limits the speed.
 
 use super::{open, query_agent, stream_permit};
+use crate::authorization::reserved_images;
 use crate::call::{RequestContext, Shared};
 use crate::change;
 use crate::error::ApiError;
@@ -38,7 +39,7 @@ pub(crate) async fn list(call: &RequestContext) -> Result<Reply, ApiError> {
 
 /// Returns the images on the connected agents.
 pub(crate) async fn all(call: &RequestContext) -> Vec<ImageView> {
-    let agents = call.api().streams.connected();
+    let agents = call.api().streams.trusted();
     let agent_images =
         |agent| query_agent::<Vec<ImageSummary>>(call.api(), agent, StreamRequest::ListImages);
     let agent_images = join_all(agents.iter().map(agent_images)).await;
@@ -88,7 +89,10 @@ pub(crate) async fn load(
     }
     let name = op.name.filter(|name| !name.is_empty());
     let file = op.file.filter(|file| !file.is_empty());
-    let named_request = StreamRequest::LoadNamed { name: name.clone(), file: file.clone() };
+    let reserved = Vec::from_iter(reserved_images(call));
+    let has_options = name.is_some() || file.is_some() || !reserved.is_empty();
+    let may_fall_back = name.is_none() && file.is_some() && reserved.is_empty();
+    let named_request = StreamRequest::LoadNamed { name, file, reserved };
     let (agents, all_agents) = match &op.agent {
         Some(agent) => (vec![find_agent(call, agent)?], false),
         None => (wait_for_agents(call).await?, true),
@@ -96,12 +100,12 @@ pub(crate) async fn load(
     let mut opened = Vec::new();
     let mut unreachable = Vec::new();
     for agent in agents {
-        let mut stream = if name.is_some() || file.is_some() {
+        let mut stream = if has_options {
             open(call.api(), &agent, named_request.clone()).await
         } else {
             open(call.api(), &agent, StreamRequest::LoadImage).await
         };
-        if stream.is_err() && name.is_none() && file.is_some() {
+        if stream.is_err() && may_fall_back {
             // Fall back for older agents, which only read image names from the archive.
             stream = open(call.api(), &agent, StreamRequest::LoadImage).await;
         }
@@ -147,6 +151,11 @@ pub(crate) async fn remove(
     name: &str,
     force: bool,
 ) -> Result<Reply, ApiError> {
+    if reserved_images(call).contains(&qualified_name(name)) {
+        return Err(ApiError::Forbidden(
+            "this image runs with the cluster's own secrets, so only an administrator can remove it",
+        ));
+    }
     if !force {
         let reference = qualified_name(name);
         let user =
@@ -164,7 +173,7 @@ pub(crate) async fn remove(
 
 /// `DELETE images`: removes all images that no version of any app uses.
 pub(crate) async fn prune(call: &RequestContext) -> Result<Reply, ApiError> {
-    let agents = call.api().streams.connected();
+    let agents = call.api().streams.trusted();
     let agent_images =
         |agent| query_agent::<Vec<ImageSummary>>(call.api(), agent, StreamRequest::ListImages);
     let agent_images =
@@ -195,7 +204,7 @@ async fn remove_all(
     references: Vec<String>,
 ) -> Result<BTreeMap<String, Vec<String>>, ApiError> {
     let request = StreamRequest::RemoveImages { references };
-    let agents = call.api().streams.connected();
+    let agents = call.api().streams.trusted();
     let removed = |agent| query_agent::<Vec<String>>(call.api(), agent, request.clone());
     let responses = join_all(agents.iter().map(removed)).await;
     let (mut images, mut last_error) = (BTreeMap::new(), None);
@@ -271,7 +280,7 @@ fn start_upload(
 async fn wait_for_agents(call: &RequestContext) -> Result<Vec<AgentId>, ApiError> {
     let polling = async {
         loop {
-            let agents = call.api().streams.connected();
+            let agents = call.api().streams.trusted();
             if !agents.is_empty() {
                 return agents;
             }

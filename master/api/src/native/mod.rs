@@ -11,9 +11,11 @@ pub(super) mod events;
 mod exec;
 mod forecast;
 pub(super) mod frameworks;
+pub(crate) mod grants;
 mod history;
 pub(super) mod image_updates;
 mod images;
+mod key_rotation;
 pub(super) mod kv;
 mod logs;
 mod members;
@@ -24,6 +26,7 @@ mod plan;
 mod planning;
 pub(super) mod projects;
 mod replacement;
+pub(crate) mod restrictions;
 mod secrets;
 pub(super) mod settings;
 mod status;
@@ -51,6 +54,7 @@ pub(super) use images::{
     all as all_images, list as images, load as load_image, prune as prune_images,
     remove as remove_image,
 };
+pub(super) use key_rotation::rotate_keys;
 pub(super) use logs::logs;
 pub(super) use members::{masters, own_removal, remove_node, rotate_token, views as master_views};
 pub(super) use plan::plan;

@@ -78,9 +78,10 @@ pub(super) async fn complete(
     if call
         .principal
         .user()
-        .is_none_or(|login| login.permissions.values().max() >= Some(&Role::Operate))
+        .is_none_or(|login| login.permissions.values().max() >= Some(&Role::Deploy))
     {
         for request in draft.lookups(facts, dry_run) {
+            crate::authorization::permit_lookups(call, &request.images)?;
             let resolved = resolve_all(&call.api().leader()?, request).await?;
             facts.images.extend(resolved.into_iter().map(|found| (found.image.clone(), found)));
         }

@@ -186,6 +186,14 @@ fn check(
             format!("the cluster address {address} must be outside the cluster range {range}");
         return Err(invalid(name, message));
     }
+    if new.network_transport == Some(bramble_core::model::OverlayTransport::Plain)
+        && !state.restricted.is_empty()
+    {
+        return Err(invalid(
+            "network-transport",
+            "must be wireguard while the cluster has a restricted agent".into(),
+        ));
+    }
     if let Some(address) = new_address {
         check_address(state, masters, address)
             .map_err(|message| invalid(CLUSTER_ADDRESS.name, message))?;

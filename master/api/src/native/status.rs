@@ -51,7 +51,8 @@ fn name_of(state: &State, id: &NodeId) -> String {
 
 /// Returns the join token. It admits nodes to the cluster, so `--open-api` does not expose it to
 /// other hosts.
-pub(crate) fn token(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) async fn token(call: &RequestContext) -> Result<Reply, ApiError> {
+    crate::native::key_rotation::settle(call).await;
     let token = call.join_token()?;
     Ok(reply::json(StatusCode::OK, &Token { token }))
 }

@@ -12,7 +12,7 @@ use bramble_core::date::Moment;
 use bramble_core::level;
 use bramble_core::model::DAY_MS;
 use bramble_core::model::{
-    GroupId, Permissions, Role, State, Time, User, UserToken, is_login, is_user_name,
+    GroupId, Permissions, Role, State, Time, User, UserToken, is_login, is_user_name, token_id,
 };
 use bramble_master::node_tls::https_ca;
 use bramble_protocol::native::{
@@ -30,7 +30,7 @@ const PASSWORD_MIN: usize = 8;
 /// Maximum password length in bytes, which bounds the hashing time.
 const PASSWORD_BYTES_MAX: usize = 1024;
 const USER_BODY_HINT: &str =
-    r#"{"password": "...", "rights": {"/shop": "operate"}}, with view, operate or admin"#;
+    r#"{"password": "...", "rights": {"/shop": "operate"}}, with view, deploy, operate or admin"#;
 /// Maximum lifetime of a token.
 const DAYS_MAX: u32 = 3650;
 
@@ -83,6 +83,9 @@ pub(crate) async fn put_user(
     let mut permissions = permissions.map(groups).transpose()?;
     if !grant.is_empty() {
         permissions.get_or_insert(current_permissions.unwrap_or_default()).extend(groups(grant)?);
+    }
+    if let Some(permissions) = &permissions {
+        call.api().store.read(|state| check_deploy_role(state, permissions))?;
     }
     commit(call, name, UserChange::Put { password, permissions }).await?;
     enable_https(call).await;
@@ -142,9 +145,10 @@ pub(crate) async fn put_token(
     }
     let created_at = call.api().store.date();
     let expires_at = days.map(|days| Time(created_at.0 + u64::from(days) * DAY_MS));
-    let expires_at = authentication_of(call, current_password).await?.limit(expires_at);
     let token = login::new_token();
-    let stored = UserToken { sha256: login::token_hash(&token), created_at, expires_at };
+    let stored =
+        authentication_of(call, current_password).await?.derive(&token, created_at, expires_at);
+    let expires_at = stored.expires_at;
     commit(call, user, UserChange::PutToken { name: name.into(), token: stored }).await?;
     let response = NewToken {
         user: user.into(),
@@ -159,8 +163,12 @@ pub(crate) async fn put_token(
 pub(crate) async fn remove_token(
     call: &RequestContext,
     (user, name): (&str, &str),
+    derived: bool,
 ) -> Result<Reply, ApiError> {
-    let change = UserChange::RemoveToken { name: validate_name(name)?.into() };
+    if derived {
+        call.require_level(level::KEY_ROTATION, "derived tokens")?;
+    }
+    let change = UserChange::RemoveToken { name: validate_name(name)?.into(), derived };
     commit(call, validate_name(user)?, change).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
@@ -191,8 +199,12 @@ pub(crate) async fn put_own_token(
     put_token(call, (current_user(call)?, name), body).await
 }
 
-pub(crate) async fn remove_own_token(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    remove_token(call, (current_user(call)?, name)).await
+pub(crate) async fn remove_own_token(
+    call: &RequestContext,
+    name: &str,
+    derived: bool,
+) -> Result<Reply, ApiError> {
+    remove_token(call, (current_user(call)?, name), derived).await
 }
 
 /// Returns how the client authenticated, taking into account a password in the request body.
@@ -232,19 +244,24 @@ fn removes_last_admin(state: &State, name: &str, change: &UserChange, now: Momen
             && (user.password.is_some()
                 || user.tokens.iter().any(|(name, t)| t.is_valid_at(now) && !is_login(name, t)))
     };
-    let Some(mut user) = state.users.get(name).filter(|user| is_admin(user)).cloned() else {
-        return false;
-    };
-    match change.clone() {
-        UserChange::Remove => user.permissions.clear(),
-        UserChange::RemoveToken { name } => _ = user.tokens.remove(&name),
-        UserChange::PutToken { .. } => {}
-        UserChange::Put { password, permissions } => {
-            user.permissions = permissions.unwrap_or(user.permissions);
-            user.password = password.or(user.password).filter(|password| !password.is_empty());
+    let stays_admin = |(user_name, user): (&String, &User)| {
+        let mut user = user.clone();
+        if let UserChange::RemoveToken { name: token, derived: true } = change {
+            user.tokens.retain(|_, other| !other.ancestors.contains(&token_id(name, token)));
         }
-    }
-    !is_admin(&user) && !state.users.iter().any(|(other, user)| other != name && is_admin(user))
+        match change.clone() {
+            _ if user_name != name => {}
+            UserChange::Remove => user.permissions.clear(),
+            UserChange::RemoveToken { name, .. } => _ = user.tokens.remove(&name),
+            UserChange::PutToken { .. } => {}
+            UserChange::Put { password, permissions } => {
+                user.permissions = permissions.unwrap_or(user.permissions);
+                user.password = password.or(user.password).filter(|password| !password.is_empty());
+            }
+        }
+        is_admin(&user)
+    };
+    state.users.values().any(is_admin) && !state.users.iter().any(stays_admin)
 }
 
 fn current_user(call: &RequestContext) -> Result<&str, ApiError> {
@@ -305,19 +322,33 @@ async fn hash_password(password: String) -> Result<String, ApiError> {
 }
 
 fn groups(permissions: BTreeMap<String, Role>) -> Result<Permissions, ApiError> {
-    let group = |(path, role): (String, Role)| {
-        let inner = path.trim_matches('/');
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | '/');
-        if !inner.chars().all(is_allowed) || inner.contains("//") {
-            let text = format!(
-                "invalid group '{path}': use a path such as /shop, or / for the whole \
+    permissions.into_iter().map(|(path, role)| Ok((group(&path)?, role))).collect()
+}
+
+pub(super) fn group(path: &str) -> Result<GroupId, ApiError> {
+    let inner = path.trim_matches('/');
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | '/');
+    if !inner.chars().all(is_allowed) || inner.contains("//") {
+        let text = format!(
+            "invalid group '{path}': use a path such as /shop, or / for the whole \
                      cluster"
-            );
-            return Err(ApiError::Argument(text));
-        }
-        Ok((GroupId::new(format!("/{inner}")), role))
+        );
+        return Err(ApiError::Argument(text));
+    }
+    Ok(GroupId::new(format!("/{inner}")))
+}
+
+fn check_deploy_role(state: &State, permissions: &Permissions) -> Result<(), ApiError> {
+    let problem = if permissions.get(&GroupId::root()) == Some(&Role::Deploy) {
+        "the role deploy needs a group, as in deploy:/shop"
+    } else if permissions.values().any(|role| *role == Role::Deploy)
+        && !state.all_nodes_support(level::DEPLOY_ROLE)
+    {
+        "the role deploy needs bramble 0.4.0 on all nodes, and its feature level. See `bramble node ls`"
+    } else {
+        return Ok(());
     };
-    permissions.into_iter().map(group).collect()
+    Err(ApiError::Argument(problem.into()))
 }
 
 fn user_response(call: &RequestContext, name: &str, status: StatusCode) -> Result<Reply, ApiError> {
@@ -334,6 +365,7 @@ fn view((name, user): (&String, &User)) -> UserView {
         name: name.clone(),
         created_at: timestamp::format(token.created_at),
         expires_at: token.expires_at.map(timestamp::format),
+        derived_from: token.ancestors.iter().cloned().collect(),
     };
     UserView {
         name: name.clone(),

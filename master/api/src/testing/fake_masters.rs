@@ -63,7 +63,8 @@ impl Masters for FakeMasters {
             let no_such_node = || OpenError { node: node.clone(), source: "no such node".into() };
             let sender = sender.ok_or_else(no_such_node)?;
             let (local, remote) = duplex(PIPE_BYTES);
-            let relayed = Relayed { from: NodeId::new("wire"), pipe: Box::new(remote) };
+            let relayed =
+                Relayed { from: NodeId::new("wire"), is_restricted: false, pipe: Box::new(remote) };
             sender.send(relayed).await.map_err(|_| no_such_node())?;
             Ok(Box::new(local) as _)
         })

@@ -14,9 +14,18 @@ async fn requests_are_recorded_with_their_client_but_without_secrets() {
     let joe = format!("Bearer {}", token["token"].as_str().unwrap());
     let app = r#"{"id": "/shop/web", "cmd": "hidden"}"#;
     with(&node, &joe, "POST", "/v2/apps?dryRun=true", app).await;
-    with(&node, &joe, "POST", "/v2/apps", app).await;
+    let first = with(&node, &joe, "POST", "/v2/apps", app).await.json();
     with(&node, &joe, "GET", "/v2/apps", "").await;
     with(&node, &joe, "PUT", "/v2/apps/shop/web?force=true", r#"{"instances": 3}"#).await;
+    with(&node, &joe, "POST", "/v2/apps/shop/web/restart?force=true", "").await;
+    with(
+        &node,
+        &joe,
+        "PUT",
+        "/v2/apps/shop/web?force=true",
+        &json!({"version": first["version"]}).to_string(),
+    )
+    .await;
     with(&node, &joe, "DELETE", "/v2/apps/shop/web?force=true", "").await;
     root(&node, "PATCH", "/v1/bramble/settings", &json!({"allow-privileged": "true"})).await;
     node.get("/v1/bramble/token?hidden").await;
@@ -46,7 +55,7 @@ async fn requests_are_recorded_with_their_client_but_without_secrets() {
     let own = with(&node, &joe, "GET", EVENTS, "").await.json();
     assert_eq!(
         Vec::from_iter(own.as_array().unwrap().iter().map(|event| &event["kind"])),
-        ["deployed", "scaled", "deleted"]
+        ["deployed", "scaled", "restarted", "rolled-back", "deleted"]
     );
     let page = with(&node, &joe, "GET", "/ui/events", "").await.text;
     assert!(page.contains("was deleted by joe") && !page.contains("allow-privileged"));

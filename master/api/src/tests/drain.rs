@@ -22,6 +22,7 @@ async fn node() -> Node {
 
 fn other() -> Agent {
     Agent {
+        registry_logins: Vec::new(),
         storage: None,
         level: 0,
         id: AgentId::new("agent-2"),

@@ -4,6 +4,7 @@
 mod alerts;
 mod apps;
 mod audit;
+mod deploy_role;
 mod docker;
 mod drain;
 mod edges;

@@ -496,3 +496,28 @@ async fn volumes_are_protected_by_the_permissions_of_their_group() {
         assert_eq!(response.status, status, "{volume}: {response:?}");
     }
 }
+
+#[tokio::test]
+async fn a_token_is_revoked_with_all_that_derive_from_it() {
+    let node = node_with_users().await;
+    node.edit(|state| state.level = bramble_core::level::LEVEL);
+    let bearer = |body: serde_json::Value| format!("Bearer {}", body["token"].as_str().unwrap());
+    let (own, of_joe) = ("/v1/bramble/whoami/tokens", "/v1/bramble/users/joe/tokens");
+    let other = bearer(root(&node, "PUT", &format!("{of_joe}/other"), &json!({})).await.json());
+    let mut token = bearer(root(&node, "PUT", &format!("{of_joe}/ci"), &json!({})).await.json());
+    for name in ["second", "third"] {
+        token = bearer(with(&node, &token, "PUT", &format!("{own}/{name}"), "{}").await.json());
+    }
+    for name in ["second", "ci"] {
+        assert_eq!(with(&node, &token, "DELETE", &format!("{own}/{name}"), "").await.status, 204);
+    }
+    assert_eq!(
+        with(&node, &other, "DELETE", &format!("{own}/ci?derived=true"), "").await.status,
+        204
+    );
+    let left = with(&node, &other, "GET", own, "").await.json();
+    assert_eq!(
+        Vec::from_iter(left["tokens"].as_array().unwrap().iter().map(|token| &token["name"])),
+        ["other"]
+    );
+}

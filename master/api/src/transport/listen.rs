@@ -5,6 +5,7 @@
 
 use super::idle::IdleTimer;
 use crate::access::{self, Peer};
+use crate::authorization::RestrictedAgent;
 use crate::call::Hangup;
 use crate::limits::{CONNECTIONS_MAX, DOCKER_CONNECTIONS_MAX, HEADER_TIMEOUT, SHUTDOWN_TIMEOUT};
 use crate::local_access::{ConnectionTask, LocalAccess, LocalClient};
@@ -348,8 +349,14 @@ impl Server {
                 () = self.shutdown.cancelled() => return,
                 accepted = relayed.recv() => accepted,
             };
-            let Some(Relayed { pipe, .. }) = accepted else { return };
-            self.spawn(pipe, ready(Source::Node), permit);
+            let Some(Relayed { pipe, from, is_restricted }) = accepted else { return };
+            if is_restricted {
+                let router =
+                    self.router.clone().layer(axum::Extension(RestrictedAgent(from.agent())));
+                Self { router, ..self.clone() }.spawn(pipe, ready(Source::Node), permit);
+            } else {
+                self.spawn(pipe, ready(Source::Node), permit);
+            }
         }
     }
 

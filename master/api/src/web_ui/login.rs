@@ -15,7 +15,7 @@ use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::{Command, UserChange};
 use bramble_core::model::DAY_MS;
-use bramble_core::model::{Time, UserToken};
+use bramble_core::model::Time;
 use bramble_protocol::secret::Secret;
 use bramble_ui::{LoginError, LoginForm, LoginStage};
 use http::header::{HOST, LOCATION, ORIGIN, REFERER, SET_COOKIE};
@@ -149,13 +149,10 @@ pub(crate) async fn log_in(call: &RequestContext, body: Body) -> Result<Reply, A
             Err(error) => return reject(call, next, field("user"), error),
         };
     let (token, created_at) = (login::new_token(), call.api().store.date());
-    let sha256 = login::token_hash(&token);
-    let expires_at = authentication.limit(Some(Time(created_at.0 + LOGIN_DAYS * DAY_MS)));
-    let name = format!("page-{}", &sha256[..8]);
-    let change = UserChange::PutToken {
-        name: name.clone(),
-        token: UserToken { sha256, created_at, expires_at },
-    };
+    let stored =
+        authentication.derive(&token, created_at, Some(Time(created_at.0 + LOGIN_DAYS * DAY_MS)));
+    let name = format!("page-{}", &stored.sha256[..8]);
+    let change = UserChange::PutToken { name: name.clone(), token: stored };
     change::commit(call, Command::ChangeUser { name: login.name.clone(), change }).await?;
     crate::audit::record_login(call, &login.name, name);
     // Never redirect to another site.
@@ -193,7 +190,7 @@ pub(crate) async fn log_out(call: &RequestContext) -> Result<Reply, ApiError> {
         .map(|token| login::token_hash(&Secret::new(token.as_bytes().to_vec())));
     if let (Some(login), Some(hash)) = (call.principal.user(), hash) {
         let name = format!("page-{}", &hash[..8]);
-        let change = UserChange::RemoveToken { name };
+        let change = UserChange::RemoveToken { name, derived: false };
         change::commit(call, Command::ChangeUser { name: login.name.clone(), change }).await?;
     }
     let mut response = redirect("/ui/login").ok_or(ApiError::NoRoute)?;

@@ -75,7 +75,14 @@ pub async fn restore(
     };
     let log = ConsensusConfig::of_node(data_dir, node_id.clone());
     let (name, role) = (node.name.clone(), node.role);
-    let add_node = |state: &mut State| add_node(state, node, copy);
+    let own_identity = Identity::load(&identity_dir(data_dir)).ok().flatten();
+    let has_retired_keys = own_identity.is_some_and(|identity| identity.ca != ca.certificate());
+    let add_node = |state: &mut State| {
+        add_node(state, node, copy);
+        if has_retired_keys {
+            state.distrust_keys();
+        }
+    };
     let removed = restore_snapshot(&log, snapshot, clock, add_node).await?;
     let keys = Keys::restore(data_dir, key, ca, token, role)?;
     Ok(Restored {

@@ -203,6 +203,8 @@ fn remove_other_masters(state: &mut State, keep: &NodeId, index: u64) -> Vec<(No
         .collect();
     for (node, name) in &removed {
         state.nodes.remove(node);
+        state.rotations.outdated.remove(node);
+        state.distrust_keys();
         // The tombstone rejects the node's messages if it is powered on again.
         let record = NodeTombstone { name: name.clone(), master: true, at: state.now };
         state.removed.insert(node.clone(), record);

@@ -24,7 +24,8 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             since = None;
             Instant::now()
         };
-        if all_support && since.elapsed() >= control.store.setting(UPDATE_GRACE) {
+        let has_waited = since.elapsed() >= control.store.setting(UPDATE_GRACE);
+        if all_support && (has_waited || control.store.read(State::rotation_awaits_level)) {
             match control.propose.propose(Command::RaiseLevel { level: LEVEL }).await {
                 Ok(_) => tracing::info!(level = LEVEL, "cluster feature level raised"),
                 Err(error) => {

@@ -26,7 +26,21 @@ pub(super) async fn measure(control: &Control) -> Vec<AgentSample> {
             let opened = control.streams.open(&agent, StreamRequest::Measure).await;
             opened.ok()?.read_response::<UsageReport>().await.ok()
         };
-        let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await.ok().flatten();
+        let mut response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await.ok().flatten();
+        if let Some(report) = &mut response {
+            control.store.read(|state| {
+                report.traffic.retain(|app, _| state.is_concerned(&agent, app));
+                report.exited_busy_ms.retain(|app, _| state.is_concerned(&agent, app));
+                if state.is_restricted(&agent) {
+                    report.tasks.retain(|usage| {
+                        state.tasks_on(&agent).any(|(instance, task)| {
+                            instance.app_id == usage.app
+                                && usage.id.as_str().starts_with(task.id.as_str())
+                        })
+                    });
+                }
+            });
+        }
         (agent, Instant::now(), response)
     };
     join_all(agents.into_iter().map(query)).await

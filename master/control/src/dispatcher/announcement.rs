@@ -15,6 +15,9 @@ use tokio::time::timeout;
 const CONCURRENT_MAX: usize = 32;
 /// An agent that is down holds up the others for this long.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// Pause between attempts to contact the restricted agents that are not connected.
+const CONTACT_INTERVAL: Duration = Duration::from_secs(1);
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Dispatcher {
     /// Skips the nodes that run a master, because they know the result of the election.
@@ -26,6 +29,45 @@ impl Dispatcher {
         });
         let announce = |node| async move { _ = timeout(TIMEOUT, self.announce_to(node)).await };
         stream::iter(nodes).for_each_concurrent(CONCURRENT_MAX, announce).await;
+    }
+
+    /// Starts handshakes with restricted agents, which opens a path through this node's NAT and tells them its
+    /// address. Runs until it is dropped.
+    pub(super) async fn open_paths(&self) {
+        let Some(links) = &self.links else { return };
+        let mut changes = self.store.watch_cluster();
+        loop {
+            changes.mark_unchanged();
+            let date = self.store.date();
+            let mut targets = self.store.read(|state| {
+                let nodes = state
+                    .restricted
+                    .iter()
+                    .filter_map(|(id, node)| Some((Some(id.clone()), node.address.clone()?)));
+                let tokens = state
+                    .agent_tokens
+                    .values()
+                    .filter(|token| token.used_by.is_none() && date < token.expires_at);
+                Vec::from_iter(
+                    nodes.chain(tokens.filter_map(|token| Some((None, token.address.clone()?)))),
+                )
+            });
+            if targets.is_empty() {
+                _ = changes.changed().await;
+                continue;
+            }
+            targets
+                .retain(|(id, _)| id.as_ref().is_none_or(|id| !self.sessions().contains_key(id)));
+            let contact = |(_, address): (_, String)| async move {
+                let resolved = bramble_net::resolve_address(&address).await.unwrap_or_default();
+                let attempts = resolved
+                    .into_iter()
+                    .map(|address| links.endpoint().connect(address, Alpn::Peer, None));
+                _ = timeout(CONTACT_TIMEOUT, futures_util::future::join_all(attempts)).await;
+            };
+            stream::iter(targets).for_each_concurrent(CONCURRENT_MAX, contact).await;
+            tokio::time::sleep(CONTACT_INTERVAL).await;
+        }
     }
 
     async fn announce_to(&self, node: NodeId) -> Option<()> {

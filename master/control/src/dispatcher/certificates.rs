@@ -6,8 +6,8 @@ use crate::node_tls::{HttpsError, https_ca, names_of};
 use crate::store::Store;
 use crate::vault::Vault;
 use bramble_core::model::DAY_MS;
-use bramble_core::model::{State, Time};
-use bramble_core::services::ServiceTable;
+use bramble_core::model::{AgentId, Published, State, Time};
+use bramble_core::services::{self, ServiceTable};
 use bramble_net::{WebTlsError, certified_key};
 use bramble_protocol::secret::Secret;
 use bramble_protocol::{
@@ -46,6 +46,33 @@ pub struct ServedCertificate {
     pub wildcard: Option<String>,
 }
 
+/// Certificates with their keys.
+#[derive(Default)]
+pub(super) struct CertificateSet {
+    by_host: BTreeMap<String, Secret>,
+    /// For the API. Each names only its node and the cluster address.
+    by_node: BTreeMap<AgentId, Secret>,
+    /// All that each restricted agent gets.
+    of_restricted: BTreeMap<AgentId, BTreeMap<String, Secret>>,
+}
+
+impl CertificateSet {
+    pub fn of(&self, agent: &AgentId, is_restricted: bool) -> BTreeMap<String, Secret> {
+        if is_restricted {
+            return self.of_restricted.get(agent).cloned().unwrap_or_default();
+        }
+        let mut all = self.by_host.clone();
+        all.extend(self.by_node.get(agent).map(|pem| (API_HOST.into(), pem.clone())));
+        all
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Host(String),
+    Node(AgentId),
+}
+
 /// Resolves and caches the certificate of each host.
 #[derive(Default)]
 pub struct Certificates {
@@ -58,13 +85,13 @@ pub struct Certificates {
 struct CertificateCache {
     /// The inputs from which the current certificates were built.
     sources: Option<Sources>,
-    current: Arc<BTreeMap<String, Secret>>,
+    current: Arc<CertificateSet>,
     /// Certificates issued by the cluster's HTTPS CA, each with the version of the CA's secret.
-    issued: BTreeMap<String, Issued>,
+    issued: BTreeMap<Subject, Issued>,
 }
 
 struct Issued {
-    ca_version: (u64, Option<Time>),
+    ca_version: Option<(u64, Time)>,
     names: Vec<String>,
     day: u64,
     certificate: Secret,
@@ -75,8 +102,9 @@ struct Issued {
 struct Sources {
     /// Each host with the secrets that its apps name.
     hosts: BTreeMap<String, Vec<String>>,
-    /// Names and addresses of all nodes, if their API is served over HTTPS.
-    nodes: Vec<String>,
+    /// Names and addresses of each node, if the API is served over HTTPS.
+    nodes: BTreeMap<AgentId, Vec<String>>,
+    restricted: BTreeMap<AgentId, Published>,
     /// The version and modification time of all relevant secrets. Versions alone repeat when a
     /// secret is removed and stored again.
     versions: Vec<Option<(u64, Time)>>,
@@ -107,10 +135,23 @@ impl Sources {
         let mut versions: Vec<_> = hosts.iter().map(version_of).collect();
         versions.extend(acme_hosts.iter().map(|host| version(&acme_certificate_secret(host))));
         versions.push(version(HTTPS_CA_SECRET));
-        let names = table.nodes.iter().flat_map(|node| names_of(&node.name, [node.ip]));
-        let names = names.chain(table.cluster.cluster_address.map(|ip| ip.to_string()));
-        let nodes = if state.users.is_empty() { Vec::new() } else { names.collect() };
-        Sources { hosts, nodes, versions, day: date.0 / DAY_MS }
+        let nodes = state
+            .agents
+            .iter()
+            .filter(|(id, _)| !state.users.is_empty() && !state.is_restricted(id))
+            .map(|(id, agent)| {
+                let addresses =
+                    [services::address(state, id), table.cluster.cluster_address.map(Into::into)];
+                (id.clone(), names_of(&agent.name, addresses.into_iter().flatten()))
+            });
+        let nodes = nodes.collect();
+        Sources {
+            hosts,
+            nodes,
+            restricted: table.cluster.restricted.clone(),
+            versions,
+            day: date.0 / DAY_MS,
+        }
     }
 }
 
@@ -140,7 +181,7 @@ impl Certificates {
         &self,
         dispatcher: &Dispatcher,
         table: &ServiceTable,
-    ) -> Arc<BTreeMap<String, Secret>> {
+    ) -> Arc<CertificateSet> {
         let (store, vault) = (&*dispatcher.store, &*dispatcher.vault);
         let mut cache = self.cache.lock().await;
         let date = store.date();
@@ -154,19 +195,41 @@ impl Certificates {
             let wildcard = host.split_once('.').map(|(_, domain)| format!("*.{domain}"));
             let wildcard = wildcard
                 .filter(|wildcard| acme_hosts.contains(wildcard) && !acme_hosts.contains(host));
+            // The key of a wildcard is valid for other hosts too.
+            let wildcard = wildcard.filter(|_| {
+                sources.restricted.values().all(|published| !published.hosts.contains(host))
+            });
             resolved.insert(
                 host.clone(),
                 cache.certificate(store, vault, host, secrets, wildcard).await,
             );
         }
-        if !sources.nodes.is_empty() {
-            let pem = cache.issue(store, vault, API_HOST, &sources.nodes).await;
-            let (origin, secrets) = (Origin::Cluster, Vec::new());
-            let served =
-                ServedCertificate { origin, pem, secrets, secret_error: None, wildcard: None };
-            resolved.insert(API_HOST.into(), served);
+        let mut by_node = BTreeMap::new();
+        for (id, names) in &sources.nodes {
+            let pem = cache.issue(store, vault, Subject::Node(id.clone()), names).await;
+            by_node.extend(pem.map(|pem| (id.clone(), pem)));
+            tokio::task::consume_budget().await;
         }
-        cache.issued.retain(|host, _| resolved.contains_key(host));
+        let is_complete = by_node.len() == sources.nodes.len()
+            && resolved.values().all(|served| served.pem.is_ok());
+        cache.issued.retain(|subject, _| match subject {
+            Subject::Host(host) => resolved.contains_key(host),
+            Subject::Node(id) => by_node.contains_key(id),
+        });
+        // The CLI accepts any certificate of the cluster's CA for the API, and `acme-hosts` are names of the API.
+        let public_pem = |host: &String| {
+            let served = resolved
+                .get(host)
+                .filter(|served| served.origin != Origin::Cluster && !acme_hosts.contains(host))?;
+            Some((host.clone(), served.pem.clone().ok()?))
+        };
+        let of_restricted = sources
+            .restricted
+            .iter()
+            .map(|(id, published)| {
+                (id.clone(), published.hosts.iter().filter_map(public_pem).collect())
+            })
+            .collect();
         let usable = resolved
             .iter()
             .filter_map(|(host, served)| Some((host.clone(), served.pem.clone().ok()?)));
@@ -175,10 +238,13 @@ impl Certificates {
                 store.read(|state| vault.open(state, &acme_certificate_secret(host))).ok()??;
             certified_key(pem.expose()).is_ok().then(|| (format!("{API_HOST_PREFIX}{host}"), pem))
         });
-        cache.current = Arc::new(usable.chain(of_api).collect());
+        cache.current = Arc::new(CertificateSet {
+            by_host: usable.chain(of_api).collect(),
+            by_node,
+            of_restricted,
+        });
         // Missing certificates are retried at the next state change.
-        cache.sources =
-            Some(sources).filter(|_| resolved.values().all(|served| served.pem.is_ok()));
+        cache.sources = is_complete.then_some(sources);
         self.current.send_replace(resolved.into());
         cache.current.clone()
     }
@@ -224,7 +290,7 @@ impl CertificateCache {
         if let Some(error) = &secret_error {
             tracing::warn!(host, %error, "failed to load host certificate, falling back to the cluster CA");
         }
-        let pem = self.issue(store, vault, host, &[host.to_string()]).await;
+        let pem = self.issue(store, vault, Subject::Host(host.into()), &[host.to_string()]).await;
         ServedCertificate { origin: Origin::Cluster, pem, secrets, secret_error, wildcard }
     }
 
@@ -233,32 +299,37 @@ impl CertificateCache {
         &mut self,
         store: &Store,
         vault: &Vault,
-        host: &str,
+        subject: Subject,
         names: &[String],
     ) -> Result<Secret, String> {
         let failed = |error: HttpsError| {
-            tracing::warn!(host, %error, "failed to issue HTTPS certificate");
+            tracing::warn!(?subject, %error, "failed to issue HTTPS certificate");
             error.to_string()
         };
-        let (version, ca) = https_ca(store, vault).await.map_err(failed)?;
-        let changed_at = store.read(|state| Some(state.secrets.get(HTTPS_CA_SECRET)?.changed_at));
-        let (ca_version, date) = ((version, changed_at), store.date());
+        let read_version = || {
+            store.read(|state| {
+                state.secrets.get(HTTPS_CA_SECRET).map(|secret| (secret.version, secret.changed_at))
+            })
+        };
+        let (ca_version, date) = (read_version(), store.date());
         let day = date.0 / DAY_MS;
         let is_current = |entry: &&Issued| {
             entry.ca_version == ca_version && entry.names == names && is_fresh(entry.day, day)
         };
-        if let Some(issued) = self.issued.get(host).filter(is_current) {
+        if let Some(issued) = self.issued.get(&subject).filter(is_current) {
             return Ok(issued.certificate.clone());
         }
+        let (_, ca) = https_ca(store, vault).await.map_err(failed)?;
+        let ca_version = ca_version.or_else(read_version);
         let seconds = i64::try_from(date.0 / 1000).unwrap_or_default();
-        let certificate = match host {
-            API_HOST => ca.issue_for_api(names, seconds),
-            _ => ca.issue(names, seconds),
+        let certificate = match subject {
+            Subject::Node(_) => ca.issue_for_api(names, seconds),
+            Subject::Host(_) => ca.issue(names, seconds),
         };
         let certificate = certificate.map_err(|error| failed(error.into()))?;
         let issued =
             Issued { ca_version, names: names.to_vec(), day, certificate: certificate.clone() };
-        self.issued.insert(host.to_string(), issued);
+        self.issued.insert(subject, issued);
         Ok(certificate)
     }
 }

@@ -20,6 +20,16 @@ pub(super) fn of(
     )
 }
 
+/// Returns this master, which relays images to restricted agents.
+pub(super) fn relay(dispatcher: &Dispatcher) -> Vec<NodeObservation> {
+    let own = dispatcher.store.read(|state| state.nodes.get(dispatcher.node_id.as_ref()?).cloned());
+    Vec::from_iter(own.map(|node| NodeObservation {
+        node_id: node.id,
+        role: node.role,
+        addresses: Vec::new(),
+    }))
+}
+
 /// Returns those of `agents` that are connected, with addresses that `requester` can use.
 pub(super) fn addresses(
     dispatcher: &Dispatcher,

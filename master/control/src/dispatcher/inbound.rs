@@ -1,6 +1,7 @@
 //! Handles the frames that an agent sends in its session.
 
 use super::gateways::Gateway;
+use super::restriction::Restricted;
 use super::updates::Outbound;
 use super::{DispatchError, Dispatcher, holders};
 use bramble_core::command::Command;
@@ -102,9 +103,21 @@ fn merged(batch: impl Iterator<Item = ToMaster>) -> Vec<ToMaster> {
 async fn handle_frame(
     dispatcher: &Dispatcher,
     (agent_id, gateway): (&AgentId, Option<&Gateway<'_>>),
-    message: ToMaster,
+    mut message: ToMaster,
     lease_requests: &mpsc::Sender<u64>,
 ) -> Result<Option<Outbound>, DispatchError> {
+    // A status that is dropped is acknowledged too, or the agent would keep it.
+    let key = |s: &TaskStatus| StatusKey { task_id: s.task_id.clone(), sequence: s.sequence };
+    let keys = match &message {
+        ToMaster::Statuses(statuses) => statuses.iter().map(key).collect(),
+        _ => Vec::new(),
+    };
+    let is_restricted = dispatcher.is_restricted(agent_id);
+    if is_restricted
+        && !dispatcher.store.read(|state| Restricted { state, id: agent_id }.admits(&mut message))
+    {
+        return Ok(None);
+    }
     match message {
         ToMaster::Hello { .. } => return Err(DispatchError::NoHello),
         ToMaster::Offer(offer) if offer.agent_id == *agent_id => {
@@ -117,10 +130,9 @@ async fn handle_frame(
             gateway.iter().for_each(|gateway| gateway.set_applied(number))
         }
         ToMaster::Statuses(statuses) => {
-            let key =
-                |s: &TaskStatus| StatusKey { task_id: s.task_id.clone(), sequence: s.sequence };
-            let keys = statuses.iter().map(key).collect();
-            dispatcher.propose.propose(Command::RecordStatus { statuses }).await?;
+            if !statuses.is_empty() {
+                dispatcher.propose.propose(Command::RecordStatus { statuses }).await?;
+            }
             return Ok(Some(Outbound::Frame(ToAgent::Acknowledge(keys).into())));
         }
         ToMaster::VolumesRemoved(ids) => {
@@ -141,11 +153,16 @@ async fn handle_frame(
             let puller = puller.and_then(|id| {
                 dispatcher.store.read(|state| Some(state.agents.get(&id)?.name.clone()))
             });
-            let holders = holders::of(dispatcher, agent_id, &reference, digest.as_deref());
+            let holders = if is_restricted {
+                holders::relay(dispatcher)
+            } else {
+                holders::of(dispatcher, agent_id, &reference, digest.as_deref())
+            };
             return Ok(Some(Outbound::Frame(
                 ToAgent::Holders { request_id, holders, puller }.into(),
             )));
         }
+        ToMaster::Renewed { ca } => dispatcher.confirm_ca(agent_id, ca).await?,
         ToMaster::Resync => return Ok(Some(Outbound::Resync)),
     }
     Ok(None)

@@ -11,11 +11,13 @@ mod certificates;
 mod changes;
 mod gateways;
 mod holders;
+mod image_relay;
 mod inbound;
 mod lease;
 mod liveness;
 mod reachability;
 mod registration;
+mod restriction;
 mod services;
 mod session;
 #[cfg(feature = "simulation")]
@@ -35,6 +37,7 @@ use crate::store::Store;
 use crate::streams::{AgentStream, OpenStream, StreamError, StreamFuture};
 use crate::vault::Vault;
 use agent_link::AgentLink;
+use bramble_core::command::Command;
 use bramble_core::model::{Agent, AgentId, NodeId, NodeRole};
 use bramble_core::services::AcmeChallenge;
 use bramble_net::{self as frame, CloseReason, Directory, FrameError, Link, Links};
@@ -43,6 +46,7 @@ pub use certificates::{Certificates, Origin, ServedCertificate};
 use changes::ClusterFacts;
 use gateways::Gateways;
 use parking_lot::{Mutex, MutexGuard};
+use restriction::Restricted;
 use services::ServiceFeed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -77,6 +81,8 @@ pub enum DispatchError {
     NoHello,
     #[error("timed out waiting for the agent's hello")]
     HelloTimeout,
+    #[error("{0}")]
+    TooOld(String),
     #[error("{}", CloseReason::Cloned.reason())]
     Cloned,
     #[error(
@@ -204,8 +210,13 @@ impl Dispatcher {
         let (router_stop, publisher_stop) = (stop.clone(), stop.clone());
         let mut loops = tokio::task::JoinSet::new();
         loops.spawn(async move {
-            let routing =
-                async { _ = tokio::join!(router.route_changes(), router.announce_leadership()) };
+            let routing = async {
+                _ = tokio::join!(
+                    router.route_changes(),
+                    router.announce_leadership(),
+                    router.open_paths()
+                )
+            };
             router_stop.run_until_cancelled(routing).await
         });
         loops.spawn(async move {
@@ -278,6 +289,26 @@ impl Dispatcher {
         let node_id = NodeId::new(agent_id.as_str());
         let authority = self.ca.as_ref().ok_or("the CA is not available on this master")?;
         authority.certify(&node_id).map_err(|error| error.to_string())
+    }
+
+    /// A node that has been removed counts as restricted while its session ends.
+    fn is_restricted(&self, id: &AgentId) -> bool {
+        self.store.read(|state| {
+            state.is_restricted(id) || state.removed.contains_key(&NodeId::new(id.as_str()))
+        })
+    }
+
+    fn is_outdated(&self, agent_id: &AgentId) -> bool {
+        self.store.read(|state| state.rotations.outdated.contains(&NodeId::new(agent_id.as_str())))
+    }
+
+    async fn confirm_ca(&self, agent_id: &AgentId, ca: Vec<u8>) -> Result<(), ProposeError> {
+        if self.is_outdated(agent_id) && self.current_ca().as_ref() == Some(&ca) {
+            self.propose
+                .propose(Command::ConfirmCa { node_id: NodeId::new(agent_id.as_str()), ca })
+                .await?;
+        }
+        Ok(())
     }
 
     /// Closes an agent's session with the given reason.
@@ -442,6 +473,14 @@ impl Dispatcher {
         agent_id: AgentId,
         request: StreamRequest,
     ) -> Result<AgentStream, StreamError> {
+        if self.is_restricted(&agent_id)
+            && !self.store.read(|state| Restricted { state, id: &agent_id }.may_receive(&request))
+        {
+            let name = self.store.read(|state| state.agent_name(&agent_id));
+            return Err(StreamError::Failed(format!(
+                "{name} is a restricted agent, and cannot be asked for this"
+            )));
+        }
         let session = self.sessions().get(&agent_id).and_then(|s| s.link.connection().cloned());
         if let Some(session) = session {
             if request.has_unbounded_response() {
@@ -479,6 +518,10 @@ fn close_with_error(link: &AgentLink, error: &DispatchError) {
 impl OpenStream for Dispatcher {
     fn open(&self, agent: &AgentId, request: StreamRequest) -> StreamFuture<'_> {
         Box::pin(self.open_stream(agent.clone(), request))
+    }
+
+    fn trusted(&self) -> Vec<AgentId> {
+        self.connected().into_iter().filter(|id| !self.is_restricted(id)).collect()
     }
 
     fn connected(&self) -> Vec<AgentId> {

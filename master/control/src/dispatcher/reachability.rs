@@ -84,9 +84,12 @@ impl Dispatcher {
             });
             id != suspect && !local && !same_host
         };
-        let sessions = self.sessions();
-        let candidates = sessions.keys().take(CANDIDATES_MAX);
-        candidates.filter(|id| is_other_host(id)).take(NEIGHBOURS_MAX).cloned().collect()
+        let candidates = Vec::from_iter(self.sessions().keys().take(CANDIDATES_MAX).cloned());
+        candidates
+            .into_iter()
+            .filter(|id| is_other_host(id) && !self.is_restricted(id))
+            .take(NEIGHBOURS_MAX)
+            .collect()
     }
 
     async fn probe_via(

@@ -1,13 +1,13 @@
 //! Builds the service table once for all agents, and encodes each update once.
 
 use super::Dispatcher;
-use bramble_core::model::{AppId, NodeId, NodeRole, Scope, State, TaskId, Time};
+use super::certificates::CertificateSet;
+use bramble_core::model::{AgentId, AppId, NodeId, NodeRole, Scope, State, TaskId, Time};
 use bramble_core::services::{
     self, AcmeChallenge, NodeAddress, Readiness, ServiceTable, TableBuilder,
 };
 use bramble_net::{FrameError, encode_chunked};
 use bramble_protocol::message::{NodeObservation, ServiceUpdate, TableDigest, TableParts, ToAgent};
-use bramble_protocol::secret::Secret;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -31,13 +31,11 @@ const UPDATES_MAX: usize = 8;
 /// How long a draining task waits for gateways to stop routing to it.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) type CertificateSet = Arc<BTreeMap<String, Secret>>;
-
 /// The latest data for gateways. It is empty while this master is not the leader.
 #[derive(Default)]
 pub(super) struct ServiceFeed {
     pub table: watch::Sender<Option<Arc<PublishedTable>>>,
-    pub certificates: watch::Sender<Option<CertificateSet>>,
+    pub certificates: watch::Sender<Option<Arc<CertificateSet>>>,
     pub routing: watch::Sender<Routing>,
 }
 
@@ -63,6 +61,14 @@ enum Base {
 }
 
 impl PublishedTable {
+    pub fn restricted_to(&self, agent_id: &AgentId) -> Self {
+        let current = NumberedTable {
+            number: self.current.number,
+            table: self.current.table.restricted_to(agent_id).into(),
+        };
+        Self { current, updates: <_>::default(), digest: OnceLock::new() }
+    }
+
     /// Returns the first frames of a session, for an agent whose table has the digest `held`.
     pub fn updates_for(&self, held: Option<&TableDigest>) -> Result<Bytes, FrameError> {
         let table = &self.current.table;
@@ -75,7 +81,15 @@ impl PublishedTable {
 
     /// Returns the frames that lead to this table from `previous`.
     pub fn updates_since(&self, previous: &NumberedTable) -> Result<Bytes, FrameError> {
-        let updates = || ServiceUpdate::between(Some(&previous.table), &self.current.table);
+        let updates = || {
+            let mut updates = ServiceUpdate::between(Some(&previous.table), &self.current.table);
+            // Draining tasks wait until every gateway has reported the number.
+            updates.extend(updates.is_empty().then(|| ServiceUpdate {
+                proof: self.current.table.proof.clone(),
+                ..<_>::default()
+            }));
+            updates
+        };
         self.encoded(Base::Numbered(previous.number), updates)
     }
 
@@ -285,5 +299,11 @@ fn node_addresses(
     };
     let is_reachable =
         |node: &&bramble_core::model::Node| !state.unreachable_since.contains_key(&node.id.agent());
-    state.nodes.values().filter(is_reachable).filter_map(address).collect()
+    state
+        .nodes
+        .values()
+        .filter(|node| !state.is_restricted(&node.id.agent()))
+        .filter(is_reachable)
+        .filter_map(address)
+        .collect()
 }

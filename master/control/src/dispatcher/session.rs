@@ -3,6 +3,7 @@
 
 use super::agent_link::AgentLink;
 use super::inbound::listen;
+use super::restriction::Restricted;
 use super::updates::{GatewayKind, Updates};
 use super::{DispatchError, Dispatcher, lease, registration, table_sender};
 use bramble_core::model::{Agent, AgentId, NodeId};
@@ -54,7 +55,7 @@ pub(super) async fn open<S, R: AsyncRead + Unpin>(
         let hello = hello(dispatcher, agent_id, &mut receive).await?;
         Ok::<_, DispatchError>(Opened { send, receive, hello })
     };
-    let opened = tokio::time::timeout(HELLO_TIMEOUT, handshake)
+    let mut opened = tokio::time::timeout(HELLO_TIMEOUT, handshake)
         .await
         .map_err(|_| DispatchError::HelloTimeout)??;
     let node_id = NodeId::new(agent_id.as_str());
@@ -65,6 +66,19 @@ pub(super) async fn open<S, R: AsyncRead + Unpin>(
             .await
     {
         return Err(DispatchError::Cloned);
+    }
+    if dispatcher.is_restricted(agent_id) {
+        let seen_at = agent_link.connection().map(|connection| connection.remote_address().ip());
+        let record = dispatcher.store.read(|state| {
+            Restricted { state, id: agent_id }.record(opened.hello.agent.clone(), seen_at)
+        });
+        opened.hello.agent = record.ok_or(DispatchError::NotAdmitted(node_id))?;
+    }
+    let agent = &opened.hello.agent;
+    if let Some(reason) =
+        dispatcher.store.read(|state| state.refusal_of_level(&agent.name, agent.level))
+    {
+        return Err(DispatchError::TooOld(reason));
     }
     if let Some(other) = dispatcher.name_conflict(&opened.hello.agent) {
         return Err(DispatchError::NameTaken { name: opened.hello.agent.name, other });
@@ -103,14 +117,16 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     if let Some((journal, start)) = dispatcher.journal.as_ref().zip(start) {
         journal.record(Record::new(Activity::NodeStarted(start)).on(&agent.name));
     }
-    let issuer = issuer(dispatcher, link);
+    // The confirmation may have been lost with the previous session.
+    let issuer =
+        if dispatcher.is_outdated(agent_id) { Vec::new() } else { issuer(dispatcher, link) };
     let proxy = (gateway == GatewayKind::Proxy).then(|| dispatcher.gateways.add());
     let updates = Updates::new(dispatcher, (agent_id, gateway), send, issuer);
     let (outbox, inbox) = mpsc::channel(OUTBOX_FRAMES_MAX);
     let (lease_tx, lease_rx) = mpsc::channel(LEASES_MAX);
     tokio::select! {
         () = lease::grant(dispatcher, agent_id, lease_rx, outbox.clone()) => Ok(()),
-        result = table_sender::run(dispatcher, (gateway, proxy.as_ref()), table, outbox.clone()) => result,
+        result = table_sender::run(dispatcher, agent_id, (gateway, proxy.as_ref()), table, outbox.clone()) => result,
         result = listen(dispatcher, (agent_id, proxy.as_ref()), receive, outbox, lease_tx) => result,
         result = updates.run(inbox, wake, &cancel) => result,
         closed = link.closed() => Err(closed),
@@ -156,6 +172,8 @@ async fn hello(
         return Err(DispatchError::WrongAgent { node, agent: agent.id });
     }
     let node = NodeId::new(agent_id.as_str());
+    // A generation from the future makes an only voter discard its log.
+    let generation = if dispatcher.is_restricted(agent_id) { 0 } else { generation };
     dispatcher
         .gate
         .check_generation(&node, generation)

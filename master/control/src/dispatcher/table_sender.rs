@@ -7,6 +7,7 @@ use super::gateways::Gateway;
 use super::services::NumberedTable;
 use super::updates::{GatewayKind, Outbound};
 use super::{DispatchError, Dispatcher};
+use bramble_core::model::AgentId;
 use bramble_protocol::message::TableDigest;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -34,6 +35,7 @@ pub(super) async fn trim_after_rounds(dispatcher: &Dispatcher) {
 /// `held` identifies the table that the agent had when the session began.
 pub(super) async fn run(
     dispatcher: &Dispatcher,
+    agent_id: &AgentId,
     (kind, proxy): (GatewayKind, Option<&Gateway<'_>>),
     mut held: Option<TableDigest>,
     outbox: mpsc::Sender<Outbound>,
@@ -42,10 +44,12 @@ pub(super) async fn run(
         return std::future::pending().await;
     }
     let (mut tables, mut sent) = (dispatcher.services.table.subscribe(), None::<NumberedTable>);
+    let is_restricted = dispatcher.is_restricted(agent_id);
     tables.mark_changed();
     while tables.changed().await.is_ok() {
         let turn = dispatcher.table_turns.acquire().await;
         let Some(latest) = tables.borrow_and_update().clone() else { continue };
+        let latest = if is_restricted { latest.restricted_to(agent_id).into() } else { latest };
         let frames = match &sent {
             Some(previous) => latest.updates_since(previous)?,
             None => latest.updates_for(held.take().as_ref())?,

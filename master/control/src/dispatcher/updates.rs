@@ -1,8 +1,8 @@
 //! Sends an agent the differences between the cluster's current data and what it has received.
 
 use super::assignments::SentAssignments;
+use super::certificates::CertificateSet;
 use super::changes::ClusterFacts;
-use super::services::CertificateSet;
 use super::volumes::SentVolumes;
 use super::{DispatchError, Dispatcher, gateways, holders};
 use bramble_core::level;
@@ -52,7 +52,7 @@ struct Sent {
     facts: Option<Arc<ClusterFacts>>,
     settings: Option<NodeSettings>,
     has_table: bool,
-    certificates: Option<CertificateSet>,
+    certificates: Option<Arc<CertificateSet>>,
 }
 
 /// The sending side of a session.
@@ -132,7 +132,7 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
     }
 
     /// Returns when to try again, if the agent's certificate could not be renewed.
-    async fn send_facts(&mut self) -> Result<Option<Instant>, FrameError> {
+    async fn send_facts(&mut self) -> Result<Option<Instant>, DispatchError> {
         let (dispatcher, agent_id) = (self.dispatcher, self.agent_id);
         let Some(facts) = dispatcher.facts.borrow().clone() else { return Ok(None) };
         let node_id = NodeId::new(agent_id.as_str());
@@ -163,7 +163,14 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
         match dispatcher.certify(agent_id) {
             Ok((certificate, ca)) => {
                 self.issuer.clone_from(&ca);
-                self.send(&ToAgent::Identity { certificate, ca }).await.map(|()| None)
+                let confirm = dispatcher
+                    .store
+                    .read(|state| state.agent_supports(agent_id, level::KEY_ROTATION));
+                self.send(&ToAgent::Identity { certificate, ca: ca.clone(), confirm }).await?;
+                if !confirm {
+                    dispatcher.confirm_ca(agent_id, ca).await?;
+                }
+                Ok(None)
             }
             // This master does not have the CA key yet.
             Err(error) => {
@@ -226,8 +233,15 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
         let Some(current) = self.dispatcher.services.certificates.borrow().clone() else {
             return Ok(());
         };
-        let sent = self.sent.certificates.replace(current.clone());
-        for update in CertificateUpdate::between(sent.as_deref(), &current) {
+        let is_restricted = self.dispatcher.is_restricted(self.agent_id);
+        let sent = self
+            .sent
+            .certificates
+            .replace(current.clone())
+            .map(|sent| sent.of(self.agent_id, is_restricted));
+        for update in
+            CertificateUpdate::between(sent.as_ref(), &current.of(self.agent_id, is_restricted))
+        {
             self.send(&ToAgent::Certificates(update)).await?;
         }
         Ok(())

@@ -104,6 +104,7 @@ mod tests {
             reachable: true,
             reach: <_>::default(),
             tunnel: None,
+            registry_logins: Vec::new(),
             storage: Some(<_>::default()),
             level: agent_level,
         };

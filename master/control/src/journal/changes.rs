@@ -42,6 +42,7 @@ fn record_of(state: &State, event: &Event) -> Option<Record> {
         Event::NodeAdmitted { node_id } => {
             Record::new(Activity::NodeJoined).on(&state.nodes.get(node_id)?.name)
         }
+        Event::KeysReplaced => Record::new(Activity::KeysRotated),
         Event::NodeRemoved { name, .. } => Record::new(Activity::NodeRemoved).on(name),
         Event::AgentReachable { agent_id, reachable: true } => {
             of_agent(agent_id, Activity::NodeOnline)

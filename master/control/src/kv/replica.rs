@@ -9,7 +9,7 @@ use crate::store::Store;
 use bramble_core::command::{Command, KeyError, KeyErrorKind, KeyWrite, KvCommand, Rejection};
 use bramble_core::event::Event;
 use bramble_core::level;
-use bramble_core::model::{KeyChange, KeySpace, SpaceId};
+use bramble_core::model::{AgentId, KeyChange, KeySpace, SpaceId};
 use bramble_net::{Link, consume_end, read_frame_within, write_frame};
 use bramble_protocol::kv::{KvData, KvQuery, KvRequest, KvResponse, KvResult};
 use bramble_protocol::settings::KV_WRITE_RATE;
@@ -49,16 +49,30 @@ impl Replica {
 
     /// Serves the requests of another node until its link closes.
     pub async fn serve(self: Arc<Self>, link: Link) {
+        let restricted =
+            link.peer.as_ref().filter(|peer| peer.is_restricted).map(|peer| peer.node_id.agent());
         while let Ok((send, receive)) = link.connection.accept_bi().await {
-            tokio::spawn(self.clone().serve_stream(send, receive));
+            tokio::spawn(self.clone().serve_stream(restricted.clone(), send, receive));
         }
     }
 
-    async fn serve_stream(self: Arc<Self>, mut send: SendStream, mut receive: RecvStream) {
-        let Ok(Some(request)) = read_frame_within(&mut receive, REQUEST_BYTES_MAX).await else {
+    async fn serve_stream(
+        self: Arc<Self>,
+        restricted: Option<AgentId>,
+        mut send: SendStream,
+        mut receive: RecvStream,
+    ) {
+        let Ok(Some(request)) =
+            read_frame_within::<KvRequest>(&mut receive, REQUEST_BYTES_MAX).await
+        else {
             return;
         };
         consume_end(&mut receive);
+        if restricted.is_some_and(|agent| !self.has_task_in(&agent, &request.space)) {
+            let refusal = KeyErrorKind::Unavailable
+                .because("a restricted agent can use only the key spaces of its tasks");
+            return drop(write_frame(&mut send, &KvResponse::Done(Err(refusal))).await);
+        }
         let response = tokio::select! {
             biased;
             response = self.execute(&request) => response,
@@ -67,6 +81,15 @@ impl Replica {
         if let Err(error) = write_frame(&mut send, &response).await {
             tracing::debug!(%error, "failed to send a key-value response");
         }
+    }
+
+    fn has_task_in(&self, agent: &AgentId, space: &SpaceId) -> bool {
+        self.store.read(|state| {
+            let mut spaces = state.tasks_on(agent).filter_map(|(instance, _)| {
+                bramble_core::kv::task_space(state.app_of(instance)?, instance.address.is_some())
+            });
+            spaces.any(|own| own == *space)
+        })
     }
 
     pub(super) async fn execute(&self, request: &KvRequest) -> KvResponse {

@@ -26,7 +26,11 @@ pub async fn serve_forwarded(link: Link, store: Arc<Store>, relayed: mpsc::Sende
         let Ok((send, receive)) = streams else { return };
         let pipe = Box::new(QuicPipe::new(send, receive));
         // This fails only once the API has stopped.
-        if relayed.send(Relayed { from: node.clone(), pipe }).await.is_err() {
+        if relayed
+            .send(Relayed { from: node.clone(), is_restricted: peer.is_restricted, pipe })
+            .await
+            .is_err()
+        {
             return;
         }
     }

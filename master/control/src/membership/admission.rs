@@ -10,7 +10,7 @@ use crate::peers::{PeerReply, PeerRequest, Peers};
 use crate::propose::{Propose, ProposeError};
 use crate::store::Store;
 use bramble_core::command::Command;
-use bramble_core::model::{Node, NodeId, NodeRole, Time};
+use bramble_core::model::{Node, NodeId, NodeRole, RestrictionChange, State, Time};
 use bramble_net::{Admit, AdmitFuture, Admitted, Candidate, Refusal};
 use bramble_protocol::timestamp;
 use std::collections::BTreeSet;
@@ -63,7 +63,12 @@ impl Admission {
         let Candidate { mut node, secret_sha256, default_name, level } = candidate;
         let expected =
             self.store.read(|s| s.cluster.as_ref().map(|c| c.join_secret_sha256.clone()));
-        if expected.as_deref() != Some(secret_sha256.as_str()) {
+        let date = self.store.date();
+        let is_restricted = self
+            .store
+            .read(|state| check_restriction(state, &node, &secret_sha256, date))
+            .map_err(|reason| Refusal::Never(reason.into()))?;
+        if !is_restricted && expected.as_deref() != Some(secret_sha256.as_str()) {
             tracing::warn!(node_id = %node.id, name = %node.name, "join rejected: invalid token");
             let reason = "the join token is not this cluster's current one. Run `bramble token` on a \
                  node of the cluster";
@@ -75,6 +80,9 @@ impl Admission {
                  their Raft log. Update it, or join it with `bramble agent`",
                 node.name
             )));
+        }
+        if let Some(reason) = self.store.read(|state| state.refusal_of_level(&node.name, level)) {
+            return Err(Refusal::Never(reason));
         }
         let note = match self.name_conflict(&node) {
             None => None,
@@ -102,7 +110,7 @@ impl Admission {
         };
         let authority = self.ca.ca().map_err(|error| Refusal::NotNow(error.to_string()))?;
         let certificate = authority
-            .issue(&node.public_key, &node.id, node.role)
+            .issue_to(&node, is_restricted)
             .map_err(|error| Refusal::Never(error.to_string()))?;
         self.provisional.finalize().map_err(|error| {
             tracing::error!(%error, "cannot admit node: failed to finalize the bootstrap");
@@ -116,7 +124,12 @@ impl Admission {
             NodeRole::Agent => "agent",
         };
         tracing::info!(node_id = %node.id, %name, %role, note, "admitting node");
-        match self.propose.propose(Command::AdmitNode { node }).await {
+        let command = if is_restricted {
+            Command::Restrict(RestrictionChange::Admit { node, token_sha256: secret_sha256 }.into())
+        } else {
+            Command::AdmitNode { node }
+        };
+        match self.propose.propose(command).await {
             Ok(_) => Ok(Admitted { certificate, name, note }),
             Err(ProposeError::Rejected(rejection)) => Err(Refusal::Never(rejection.to_string())),
             Err(error) => Err(Refusal::NotNow(error.to_string())),
@@ -142,6 +155,46 @@ impl Admission {
         });
         conflicts.max_by_key(|other| other.connected)
     }
+}
+
+/// Returns whether the secret is that of an agent token.
+fn check_restriction(
+    state: &State,
+    node: &Node,
+    secret_sha256: &str,
+    date: Time,
+) -> Result<bool, &'static str> {
+    let token = state.agent_tokens.get(secret_sha256);
+    if state.nodes.contains_key(&node.id)
+        && state.is_restricted(&node.id.agent()) != token.is_some()
+    {
+        return Err(
+            "this node has joined with another kind of token. Remove it, and run `bramble reset-identity` on it",
+        );
+    }
+    let Some(token) = token else { return Ok(false) };
+    // A node inherits the data and the settings that belong to its name.
+    let names = state.nodes.values().map(|other| (other.id.as_str(), &other.name));
+    let mut names =
+        names.chain(state.agents.values().map(|other| (other.id.as_str(), &other.name)));
+    Err(match () {
+        () if token.expires_at <= date => {
+            "the agent token has expired. Get a new one with `bramble token create`"
+        }
+        () if token.used_by.as_ref().is_some_and(|id| *id != node.id) => {
+            "another node has used this agent token. Get a new one with `bramble token create`"
+        }
+        () if node.role != NodeRole::Agent => {
+            "an agent token cannot admit a master. Start the node with `bramble agent`"
+        }
+        () if !state.all_nodes_support(bramble_core::level::RESTRICTED_AGENTS) => {
+            "a restricted agent needs bramble 0.4.0 on all nodes"
+        }
+        () if names.any(|(id, name)| id != node.id.as_str() && *name == node.name) => {
+            "another node has this name. Remove it, or choose another --name"
+        }
+        () => return Ok(true),
+    })
 }
 
 /// An existing node with the same name as a joining node.

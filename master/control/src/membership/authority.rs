@@ -4,12 +4,12 @@
 //! there from its disk when it first becomes the leader; after that, its files are only a copy.
 
 use crate::membership::bootstrap::BootstrapKeys;
-use crate::peers::Peers;
+use crate::peers::KeyHolders;
 use crate::propose::{Propose, ProposeError};
 use crate::store::Store;
 use crate::vault::{Vault, VaultError};
 use bramble_core::command::Command;
-use bramble_core::model::{NodeId, SealedToken};
+use bramble_core::model::{NodeId, SealedToken, State};
 use bramble_net::{CaError, ClusterCa, JoinToken, TokenError};
 use bramble_protocol::secret::Secret;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ pub struct Authority {
     pub bootstrap_keys: Option<BootstrapKeys>,
     /// Client for collecting copies of a new data key from the other masters. `None` if the keys
     /// are never rotated.
-    pub peers: Option<Arc<Peers>>,
+    pub peers: Option<Arc<dyn KeyHolders>>,
 }
 
 impl Authority {
@@ -97,7 +97,7 @@ impl Authority {
     }
 
     /// Runs on the leader. Stores the CA key and the join token in the state, and rotates them
-    /// after a master that knew them is removed.
+    /// when that is due.
     pub async fn maintain_keys(&self, stop: CancellationToken) {
         let mut changes = self.store.watch();
         loop {
@@ -130,7 +130,9 @@ impl Authority {
         });
         let result = match &self.bootstrap_keys {
             Some(bootstrap) if !is_stored => self.store_bootstrap_keys(bootstrap).await,
-            _ if rotation_due => self.rotate_keys().await,
+            _ if rotation_due && !self.store.read(State::rotation_awaits_level) => {
+                self.rotate_keys().await
+            }
             _ => return true,
         };
         if let Err(error) = &result {
@@ -171,10 +173,12 @@ impl Authority {
     /// # Errors
     /// The node is not a member, or this master cannot sign.
     pub fn certify(&self, node_id: &NodeId) -> Result<(Vec<u8>, Vec<u8>), ClusterKeysError> {
-        let node = self.store.read(|state| state.nodes.get(node_id).cloned());
+        let (node, is_restricted) = self.store.read(|state| {
+            (state.nodes.get(node_id).cloned(), state.is_restricted(&node_id.agent()))
+        });
         let node = node.ok_or_else(|| ClusterKeysError::NoMember(node_id.clone()))?;
         let ca = self.ca()?;
-        let certificate = ca.issue(&node.public_key, &node.id, node.role)?;
+        let certificate = ca.issue_to(&node, is_restricted)?;
         Ok((certificate, ca.certificate().to_vec()))
     }
 

@@ -60,6 +60,7 @@ pub struct Keys {
 }
 
 /// The keys that only the bootstrap node has on its disk.
+#[derive(Clone)]
 pub struct BootstrapKeys {
     pub ca: ClusterCa,
     pub token: JoinToken,

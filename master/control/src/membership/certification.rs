@@ -1,12 +1,12 @@
-//! Renews this master's certificate after a CA rotation. Members with a certificate from an earlier
-//! CA are still accepted.
+//! Renews this master's certificate after a CA rotation. Members that have missed it are
+//! accepted by their keys.
 
 use crate::consensus::Leadership;
 use crate::membership::authority::Authority;
 use crate::peers::{PeerReply, PeerRequest, Peers};
 use crate::store::Store;
 use bramble_core::model::{NodeId, NodeRole};
-use bramble_net::Endpoint;
+use bramble_net::{Endpoint, MasterTrust};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +27,7 @@ pub struct Certification {
 
 /// The trust configuration that the replicated state requires.
 struct DesiredTrust {
-    ca: Vec<u8>,
-    previous: Vec<Vec<u8>>,
+    trust: MasterTrust,
     masters: BTreeSet<NodeId>,
     is_member: bool,
 }
@@ -61,31 +60,41 @@ impl Certification {
     }
 
     async fn reconcile(&self) -> Result<(), String> {
-        let Some(desired) = self.desired() else { return Ok(()) };
+        let Some(mut desired) = self.desired() else { return Ok(()) };
         let to_message = |error: bramble_net::EndpointError| error.to_string();
-        let mut cas = vec![desired.ca.clone()];
-        cas.extend(desired.previous);
-        self.endpoint.set_extra_cas(cas).map_err(to_message)?;
+        let desired_ca = desired.trust.ca.clone();
+        let retired = self.ca.retired_chains(self.peers.own()).map_err(|error| error.to_string());
+        desired.trust.retired_chains = retired.clone().unwrap_or_default();
+        self.endpoint.set_master_trust(desired.trust).map_err(to_message)?;
         let masters = desired.masters;
         self.endpoint.update(|trust| trust.pin(masters)).await.map_err(to_message)?;
         let current_ca = self.endpoint.identity().map(|identity| identity.ca);
-        if !desired.is_member || current_ca.as_ref() == Some(&desired.ca) {
-            return Ok(());
+        if !desired.is_member || current_ca.as_ref() == Some(&desired_ca) {
+            return retired.map(drop);
         }
         let (certificate, ca) = self.certificate().await?;
-        if ca != desired.ca {
+        if ca != desired_ca {
             return Err("the certificate was not issued by the cluster's current CA".into());
         }
-        self.endpoint.update(|trust| trust.renew(certificate, ca)).await.map_err(to_message)
+        self.endpoint.update(|trust| trust.renew(certificate, ca)).await.map_err(to_message)?;
+        retired.map(drop)
     }
 
     fn desired(&self) -> Option<DesiredTrust> {
         self.store.read(|state| {
             let cluster = state.cluster.as_ref()?;
             let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
+            let agents = state.nodes.values().filter(|node| node.role == NodeRole::Agent);
             Some(DesiredTrust {
-                ca: cluster.ca_certificate.clone(),
-                previous: cluster.previous.clone(),
+                trust: MasterTrust {
+                    ca: cluster.ca_certificate.clone(),
+                    agents: agents
+                        .map(|node| (node.id.clone(), state.is_restricted(&node.id.agent())))
+                        .collect(),
+                    removed: state.removed.keys().cloned().collect(),
+                    retired_chains: Vec::new(),
+                    has_outdated_members: !state.rotations.outdated.is_empty(),
+                },
                 masters: masters.map(|node| node.id.clone()).collect(),
                 is_member: state.nodes.contains_key(self.peers.own()),
             })

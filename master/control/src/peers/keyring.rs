@@ -9,6 +9,7 @@ use crate::vault::Vault;
 use bramble_core::command::Command;
 use bramble_core::model::{NodeId, Sealed};
 use bramble_protocol::secret::Secret;
+use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,6 +23,41 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const STORED_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Timeout for one master's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The other masters, which need a new data key before it is used.
+pub trait KeyHolders: Send + Sync {
+    /// Asks the other masters to encrypt a new data key for themselves, and returns the copies from
+    /// those that respond.
+    fn collect_copies<'a>(
+        &'a self,
+        store: &'a Store,
+        id: &'a str,
+        bytes: &'a Secret,
+    ) -> BoxFuture<'a, BTreeMap<NodeId, Sealed>>;
+}
+
+impl KeyHolders for Peers {
+    fn collect_copies<'a>(
+        &'a self,
+        store: &'a Store,
+        id: &'a str,
+        bytes: &'a Secret,
+    ) -> BoxFuture<'a, BTreeMap<NodeId, Sealed>> {
+        let masters = others(store, &self.node_id);
+        let requests = masters.into_iter().map(move |node| async move {
+            let request = PeerRequest::SealKey { id: id.to_string(), key: bytes.clone() };
+            match tokio::time::timeout(RESPONSE_TIMEOUT, self.request(&node, &request)).await {
+                Ok(Ok(PeerReply::Copy(copy))) => Some((node, copy)),
+                _ => {
+                    tracing::info!(node_id = %node, "master did not return a copy of the new data key");
+                    None
+                }
+            }
+        });
+        let responses = join_all(requests);
+        Box::pin(async { responses.await.into_iter().flatten().collect() })
+    }
+}
 
 impl Peers {
     /// Obtains this master's copy whenever the data key changes.
@@ -56,28 +92,6 @@ impl Peers {
                 () = tokio::time::sleep(if stored { STORED_RETRY_DELAY } else { RETRY_DELAY }) => {}
             }
         }
-    }
-
-    /// Asks the other masters to encrypt a new data key for themselves, and returns the copies from
-    /// those that respond.
-    pub async fn collect_copies(
-        &self,
-        store: &Store,
-        id: &str,
-        bytes: &Secret,
-    ) -> BTreeMap<NodeId, Sealed> {
-        let masters = others(store, &self.node_id);
-        let requests = masters.into_iter().map(|node| async move {
-            let request = PeerRequest::SealKey { id: id.to_string(), key: bytes.clone() };
-            match tokio::time::timeout(RESPONSE_TIMEOUT, self.request(&node, &request)).await {
-                Ok(Ok(PeerReply::Copy(copy))) => Some((node, copy)),
-                _ => {
-                    tracing::info!(node_id = %node, "master did not return a copy of the new data key");
-                    None
-                }
-            }
-        });
-        join_all(requests).await.into_iter().flatten().collect()
     }
 
     /// Fetches the key and submits an encrypted copy. Returns whether the leader has stored it.

@@ -9,6 +9,7 @@ mod journal;
 mod keyring;
 pub mod message;
 
+pub use keyring::KeyHolders;
 pub use message::{PeerReply, PeerRequest};
 use message::{RequestEnvelope, ResponseEnvelope};
 

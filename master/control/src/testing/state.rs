@@ -95,6 +95,7 @@ pub fn running(state: &mut State, app: &str, key: &str) -> TaskId {
 /// Adds the agent that [`running`] uses.
 pub fn add_agent(state: &mut State) {
     let agent = Agent {
+        registry_logins: Vec::new(),
         storage: None,
         level: 0,
         id: AgentId::new(AGENT),

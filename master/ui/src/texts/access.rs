@@ -35,8 +35,10 @@ texts! {
     permissions: "Permissions", "권한", "权限", "権限";
     reset_password: "Reset password", "비밀번호 재설정", "重置密码", "パスワードをリセット";
     revoke: "Revoke", "취소", "撤销", "失効";
+    revoke_derived(name): "Revoke {name} and tokens created with it", "{name} 및 파생 토큰 취소", "撤销 {name} 及其创建的令牌", "{name} と派生トークンを失効";
     revoke_token(name): "Revoke {name}", "{name} 취소", "撤销 {name}", "{name} を失効";
     role_admin: "Administrator", "관리자", "管理员", "管理者";
+    role_deploy: "Deployer", "배포자", "部署者", "デプロイ担当";
     role_operate: "Operator", "운영자", "操作员", "オペレーター";
     role_view: "Viewer", "뷰어", "查看者", "閲覧者";
     set_role: "Set role", "역할 설정", "设置角色", "ロールを設定";

@@ -19,6 +19,7 @@ texts! {
     event_finished: "finished deploying.", "배포가 완료되었습니다.", "部署完成。", "のデプロイが完了しました。";
     event_healthy(node): "passes its health check again on {node}.", "{node}에서 헬스 체크를 다시 통과했습니다.", "在 {node} 上重新通过健康检查。", "が {node} でヘルスチェックに再び成功しました。";
     event_joined: "joined the cluster.", "클러스터에 참여했습니다.", "已加入集群。", "がクラスターに参加しました。";
+    event_keys_rotated: "rotated its CA, data key and join token.", "CA, 데이터 키, 참여 토큰을 교체했습니다.", "已轮换 CA、数据密钥和加入令牌。", "が CA、データキー、参加トークンを更新しました。";
     event_logged_in: "logged in.", "로그인했습니다.", "已登录。", "がログインしました。";
     event_login_refused: "sent an invalid password or token.", "잘못된 비밀번호 또는 토큰을 보냈습니다.", "提交了无效的密码或令牌。", "が無効なパスワードまたはトークンを送信しました。";
     event_node_removed: "was removed from the cluster.", "클러스터에서 제거되었습니다.", "已从集群中移除。", "がクラスターから削除されました。";
@@ -27,6 +28,7 @@ texts! {
     event_power_lost(version): "booted with bramble {version} after a power cut or a system crash.", "정전 또는 시스템 충돌 후 bramble {version}(으)로 부팅했습니다.", "在断电或系统崩溃后开机，运行 bramble {version}。", "が停電またはシステムクラッシュの後に bramble {version} で起動しました。";
     event_request(request, status): "sent {request}: status {status}.", "{request} 요청을 보냈습니다: 상태 {status}.", "发送了 {request}：状态 {status}。", "が {request} を送信しました: ステータス {status}。";
     event_request_abandoned(request): "sent {request} and disconnected.", "{request} 요청을 보낸 뒤 연결을 끊었습니다.", "发送了 {request} 后断开连接。", "が {request} を送信して切断しました。";
+    event_restarted(user): "was restarted by {user}.", "{user}이(가) 다시 시작했습니다.", "由 {user} 重启。", "を {user} が再起動しました。";
     event_rolled_back(user): "was rolled back by {user}.", "{user}이(가) 롤백했습니다.", "由 {user} 回滚。", "を {user} がロールバックしました。";
     event_run_failed(reason): "failed: {reason}.", "실패했습니다: {reason}.", "失败：{reason}。", "が失敗しました: {reason}。";
     event_run_stopped: "was stopped.", "중지되었습니다.", "已停止。", "が停止されました。";
@@ -35,6 +37,7 @@ texts! {
     event_scaled(before, after, reason): "was autoscaled from {before} to {after} ({reason}).", "{before}개에서 {after}개로 자동 확장되었습니다({reason}).", "已从 {before} 个自动伸缩到 {after} 个（{reason}）。", "が {before} から {after} にオートスケールされました ({reason})。";
     event_scaled_by(before, after, user): "was scaled from {before} to {after} by {user}.", "{user}이(가) {before}개에서 {after}개로 조정했습니다.", "由 {user} 从 {before} 个调整为 {after} 个。", "を {user} が {before} から {after} にスケールしました。";
     event_started(version): "started bramble {version}.", "bramble {version}을(를) 시작했습니다.", "已启动 bramble {version}。", "が bramble {version} を開始しました。";
+    event_stopped: "stopped bramble.", "bramble을 중지했습니다.", "已停止 bramble。", "が bramble を停止しました。";
     event_timed_out: "did not become healthy in time and was rolled back.", "제한 시간 안에 정상이 되지 않아 롤백되었습니다.", "未能按时达到健康状态，已回滚。", "が時間内に正常にならず、ロールバックされました。";
     event_undrained: "accepts tasks again.", "다시 태스크를 받습니다.", "已恢复调度。", "へのスケジュールを再開しました。";
     event_unhealthy(node): "failed its health check on {node}.", "{node}에서 헬스 체크에 실패했습니다.", "在 {node} 上未通过健康检查。", "が {node} でヘルスチェックに失敗しました。";
@@ -46,6 +49,7 @@ texts! {
     search_events: "App, job or node", "앱, 작업 또는 노드", "应用、作业或节点", "アプリ、ジョブ、ノード";
     severity: "Severity", "심각도", "级别", "重大度";
     test_notifications: "Send test notification", "테스트 알림 보내기", "发送测试通知", "テスト通知を送信";
+    the_cluster: "The cluster", "클러스터", "集群", "クラスター";
     warnings_and_errors: "Warnings and errors", "경고 및 오류", "警告和错误", "警告とエラー";
     with_token(name): "token {name}", "토큰 {name}", "令牌 {name}", "トークン {name}";
 }

@@ -26,10 +26,15 @@ texts! {
     operating_system: "Operating system", "운영 체제", "操作系统", "オペレーティングシステム";
     os_actions: "Logs and power", "로그 및 전원", "日志和电源", "ログと電源";
     other_slot: "Other slot", "다른 슬롯", "另一个槽位", "もう一方のスロット";
+    public_address: "Public address, if the masters are behind NAT", "공인 주소(마스터가 NAT 뒤에 있는 경우)", "公网地址（主节点位于 NAT 之后时）", "公開アドレス（マスターが NAT の内側にある場合）";
     reboot: "Reboot", "재부팅", "重启", "再起動";
     rebooting_into_update: "The node reboots, and confirms the update once it has rejoined the cluster.", "노드가 재부팅하며 클러스터에 다시 참여하면 업데이트를 확정합니다.", "节点正在重启，重新加入集群后将确认此更新。", "ノードは再起動し、クラスターに再参加すると更新を確定します。";
+    release_checksum: "Checksum", "체크섬", "校验和", "チェックサム";
+    release_checksum_hint: "Required with a URL: the output of sha256sum SHA256SUMS.", "URL을 사용할 때 필요합니다: sha256sum SHA256SUMS의 출력.", "使用 URL 时必填：sha256sum SHA256SUMS 的输出。", "URL を使う場合は必須です: sha256sum SHA256SUMS の出力。";
     release_url: "URL of the release", "릴리스 URL", "发行版的 URL", "リリースの URL";
     release_url_hint: "Leave it empty if you copy the release to the directory bramble on the boot partition.", "릴리스를 부트 파티션의 bramble 디렉터리에 복사한다면 비워 두세요.", "如果将发行版复制到启动分区的 bramble 目录，请留空。", "リリースをブートパーティションの bramble ディレクトリにコピーする場合は空のままにします。";
+    restricted_agent: "Restricted agent", "제한된 에이전트", "受限代理", "制限付きエージェント";
+    restricted_agent_hint: "This token admits one node within 24 hours. The node runs and serves only what you give it with bramble node set.", "이 토큰은 24시간 안에 노드 하나를 허용합니다. 노드는 bramble node set으로 지정한 것만 실행하고 제공합니다.", "此令牌可在 24 小时内加入一个节点。该节点只运行和提供通过 bramble node set 指定的内容。", "このトークンで 24 時間以内に 1 台のノードが参加できます。ノードは bramble node set で指定したものだけを実行、提供します。";
     saved_logs: "Logs of the last failure and shutdown", "마지막 장애 및 종료 로그", "上次故障和关机的日志", "前回の障害とシャットダウンのログ";
     shut_down: "Shut down", "종료", "关机", "シャットダウン";
     shut_down_all: "Shut down all nodes", "모든 노드 종료", "关闭所有节点", "すべてのノードをシャットダウン";

@@ -196,7 +196,7 @@ fn group_row(
         }
         div.row.legend { (summary(t, &counts, true)) }
     } };
-    let items = html! { @if request.may(Role::Operate, path) {
+    let items = html! { @if request.may(Role::Deploy, path) {
         @if is_project { a href={ "/ui/compose" (path) } { (t.edit()) } }
         @let prefix = format!("{path}/");
         @let count = context.apps.iter().filter(|health| health.record.app.id.as_str().starts_with(&prefix))
@@ -214,7 +214,7 @@ fn app_row(context: &Context<'_>, table: &mut Table<'_>, health: &Health<'_>, is
     let name = if is_member { app.id.segments().next_back().unwrap_or(id) } else { id };
     let items = html! {
         a href=(links::logs_url(id, "")) { (t.view_logs()) }
-        @if context.request.may(Role::Operate, id) {
+        @if context.request.may(Role::Deploy, id) {
             a href=(links::edit_url(id)) { (t.edit()) }
             (super::app::lifecycle_items(t, health.record))
         }

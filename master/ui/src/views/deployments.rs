@@ -118,7 +118,7 @@ pub(super) fn progress(
 fn actions(context: &Context<'_>, deployment: &Deployment) -> Markup {
     let (t, affected, id) = (context.t, deployment.affected(), deployment.id.as_str());
     let is_staged = affected.iter().any(|app| context.state.staged_rollout(app).is_some());
-    html! { div.row { @if affected.iter().all(|app| context.request.may(Role::Operate, app.as_str())) {
+    html! { div.row { @if affected.iter().all(|app| context.request.may(Role::Deploy, app.as_str())) {
         @if is_staged {
             (Action::new(t.promote(), op::PromoteDeployment::new(id)).enabled_if(deployment.can_be_promoted()).button())
             (Action::new(t.withdraw(), op::WithdrawDeployment::new(id)).confirm("", t.confirm_withdraw()).button())

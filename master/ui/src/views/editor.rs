@@ -17,12 +17,7 @@ pub(crate) fn view(context: &Context<'_>) -> Option<View> {
     let edited = match request.get("of") {
         "" if request.is_operator() => None,
         id => Some(
-            &context
-                .state
-                .apps
-                .get(&AppId::new(id))
-                .filter(|_| request.may(Role::Operate, id))?
-                .app,
+            &context.state.apps.get(&AppId::new(id)).filter(|_| request.may(Role::Deploy, id))?.app,
         ),
     };
     let id = edited.map(|app| app.id.as_str());

@@ -52,7 +52,7 @@ fn updates(context: &Context<'_>) -> Markup {
             .apps
             .values()
             .map(|record| &*record.app)
-            .filter(|app| context.request.may(Role::Operate, app.id.as_str()))
+            .filter(|app| context.request.may(Role::Deploy, app.id.as_str()))
     };
     let tags: BTreeSet<String> = apps()
         .flat_map(|app| app.tagged_images())

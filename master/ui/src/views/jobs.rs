@@ -73,7 +73,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
 }
 
 pub(super) fn may_change(context: &Context<'_>, record: &JobRecord) -> bool {
-    context.request.may(Role::Operate, record.job.name.path().as_str())
+    context.request.may(Role::Deploy, record.job.name.path().as_str())
 }
 
 pub(super) fn run_now(t: Language, record: &JobRecord) -> Action<'static> {

@@ -1,7 +1,7 @@
 //! The list of nodes.
 
 use crate::components::{
-    Action, Amount, Header, Table, Tone, badge, dialog, menu, opener, paginate, part,
+    Action, Amount, Form, Header, Input, Table, Tone, badge, dialog, menu, opener, paginate, part,
 };
 use crate::context::{Context, View};
 use crate::links;
@@ -112,14 +112,27 @@ pub(crate) fn view(context: &Context<'_>) -> View {
 /// The script loads the join token only when this dialog opens.
 pub(super) fn join_dialog(context: &Context<'_>) -> Markup {
     let t = context.t;
-    dialog(
+    let token = Form {
+        result: Some("token"),
+        ..Form::new(
+            t.create_token(),
+            op::CreateAgentToken::new(),
+            serde_json::json!({"address": "{address}"}),
+        )
+    };
+    let fields = html! { p { (t.restricted_agent_hint()) } (Input::new(t.public_address(), "address").example("vps.example.com")) };
+    let trusted = dialog(
         "join",
         t.add_node(),
         html! {
             (part("/ui/part/join", 0, html! { p.muted { (t.loading()) } }))
-            div.row.end { button.button type="button" data-close autofocus { (t.close()) } }
+            div.row.spread {
+                (opener("agent-token", "button", t.restricted_agent(), &Value::Null))
+                button.button type="button" data-close autofocus { (t.close()) }
+            }
         },
-    )
+    );
+    html! { (trusted) (token.dialog(t, "agent-token", fields)) }
 }
 
 pub(super) fn status(context: &Context<'_>, agent: &Agent) -> Markup {
@@ -144,6 +157,7 @@ pub(super) fn role(context: &Context<'_>, agent: &Agent) -> Markup {
         @else if context.state.nodes.get(&id).is_some_and(|node| node.role != NodeRole::Agent) {
             span.badge.off { (t.follower()) }
         }
+        @else if context.state.is_restricted(&agent.id) { span.badge.off { (t.restricted_agent()) } }
         @else { span.badge.off { (t.agent()) } }
     }
 }

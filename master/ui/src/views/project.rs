@@ -32,7 +32,7 @@ pub(crate) fn view(context: &Context<'_>, id: &str) -> Option<View> {
         .map(|record| record.spec.name.as_str())
         .or_else(|| state.services_of(&group).find_map(|app| app.policy().project()))?;
     let services = state.services_of(&group).filter_map(|app| context.health(&app.id)).collect();
-    let project = Project { id, record, services, may_operate: request.may(Role::Operate, id) };
+    let project = Project { id, record, services, may_operate: request.may(Role::Deploy, id) };
     let mut counts = BTreeMap::new();
     for health in &project.services {
         *counts.entry(condition(t, health.condition).0).or_default() += 1;

@@ -12,7 +12,7 @@ use serde_json::json;
 pub(crate) fn view(context: &Context<'_>, name: &str) -> Option<View> {
     let Context { t, request, .. } = *context;
     let edited = Some(name).filter(|name| !name.is_empty());
-    if !edited.map_or(request.is_operator(), |name| request.may(Role::Operate, name)) {
+    if !edited.map_or(request.is_operator(), |name| request.may(Role::Deploy, name)) {
         return None;
     }
     let title = if edited.is_some() { t.edit_project() } else { t.create_project() };

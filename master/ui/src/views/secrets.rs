@@ -21,7 +21,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
         let mut users: Vec<_> = apps.iter().map(|id| links::app(id.as_str())).collect();
         users.extend(jobs.iter().map(|job| links::job(job.as_str())));
         users.extend(is_cluster_secret(name).then(|| html! { (t.cluster_secret()) }));
-        let items = html! { @if request.may(Role::Operate, name) && !is_cluster_secret(name) {
+        let items = html! { @if request.may(Role::Deploy, name) && !is_cluster_secret(name) {
             (opener("secret", "", t.replace_value(), &json!({"name": name})))
             (Action::delete(t.delete(), op::RemoveSecret::new(name), name, t.confirm_remove_secret()).item())
         } };

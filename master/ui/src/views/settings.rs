@@ -6,7 +6,6 @@ use crate::components::{
 };
 use crate::context::{Context, View};
 use crate::links;
-use crate::texts::Language;
 use bramble_core::model::{Role, User};
 use bramble_protocol::operations as op;
 use maud::{Markup, html};
@@ -76,30 +75,48 @@ fn account(context: &Context<'_>, name: &str) -> Markup {
         }))
     } };
     let mut table = Table::new(&[t.token(), t.created(), t.expires(), ""]);
-    for (name, token) in context.state.users.get(name).iter().flat_map(|user| &user.tokens) {
+    let owner = name;
+    for (name, token) in context.state.users.get(owner).iter().flat_map(|user| &user.tokens) {
         table.row(name, [
             html! {
                 (name) @if name.starts_with("page-") { " " span.badge.off { (t.browser_session()) } }
             },
             time::ago(token.created_at),
             token.expires_at.map_or_else(|| html! { (t.never()) }, time::until),
-            menu(&t.actions_for(name), revoke(t, op::RevokeOwnToken::new(name), name, t.revoke())),
+            menu(&t.actions_for(name), revoke(context, (owner, name), t.revoke(), |derived| op::RevokeOwnToken::new(name).derived(derived).into())),
         ]);
     }
     section(&t.account_of(name), controls, html! { @if !table.is_empty() { (table.finish(t)) } })
 }
 
-fn revoke(t: Language, route: impl Into<op::Route>, token: &str, label: &str) -> Markup {
-    Action::delete(label, route, token, t.confirm_revoke()).item()
+fn revoke(
+    context: &Context<'_>,
+    (owner, token): (&str, &str),
+    label: &str,
+    route: impl Fn(bool) -> op::Route,
+) -> Markup {
+    let (t, id) = (context.t, bramble_core::model::token_id(owner, token));
+    let mut all = context.state.users.values().flat_map(|user| user.tokens.values());
+    html! {
+        (Action::delete(label, route(false), token, t.confirm_revoke()).item())
+        @if all.any(|other| other.ancestors.contains(&id)) {
+            (Action::delete(&t.revoke_derived(token), route(true), token, t.confirm_revoke()).item())
+        }
+    }
 }
 
 fn users(context: &Context<'_>) -> Markup {
     let t = context.t;
     let mut table = Table::new(&[t.username(), t.permissions(), t.tokens(), ""]);
     for (name, user) in &context.state.users {
-        table.row(name, user_row(t, name, user));
+        table.row(name, user_row(context, name, user));
     }
-    let roles = [("view", t.role_view()), ("operate", t.role_operate()), ("admin", t.role_admin())];
+    let roles = [
+        ("view", t.role_view()),
+        ("deploy", t.role_deploy()),
+        ("operate", t.role_operate()),
+        ("admin", t.role_admin()),
+    ];
     let name = Input::required(t.username(), "name");
     let password = Input::new_password(t.new_password(), "password");
     let role = html! { div.row.fields {
@@ -130,17 +147,21 @@ fn users(context: &Context<'_>) -> Markup {
     )
 }
 
-fn user_row(t: Language, name: &str, user: &User) -> [Markup; 4] {
+fn user_row(context: &Context<'_>, name: &str, user: &User) -> [Markup; 4] {
+    let t = context.t;
     let values = json!({"name": name});
     let role = |role| match role {
         Role::View => t.role_view(),
+        Role::Deploy => t.role_deploy(),
         Role::Operate => t.role_operate(),
         Role::Admin => t.role_admin(),
     };
     let items = html! {
         (opener("role", "", t.set_role(), &values))
         (opener("reset", "", t.reset_password(), &values))
-        @for token in user.tokens.keys() { (revoke(t, op::RevokeToken::new(name, token), token, &t.revoke_token(token))) }
+        @for token in user.tokens.keys() {
+            (revoke(context, (name, token), &t.revoke_token(token), |derived| op::RevokeToken::new(name, token).derived(derived).into()))
+        }
         (Action::delete(t.delete(), op::RemoveUser::new(name), name, t.confirm_delete_user()).item())
     };
     [

@@ -108,7 +108,7 @@ pub(super) fn name(volume: &VolumeView) -> &str {
 }
 
 pub(super) fn may_change(request: Request<'_>, volume: &VolumeView) -> bool {
-    request.may(Role::Operate, if volume.scope.is_empty() { "/" } else { &volume.scope })
+    request.may(Role::Deploy, if volume.scope.is_empty() { "/" } else { &volume.scope })
 }
 
 /// The menu entries of a volume.

@@ -85,6 +85,7 @@ impl Sample {
 
     pub fn add_node(&mut self, name: &str) -> &mut Agent {
         let agent = Agent {
+            registry_logins: Vec::new(),
             storage: None,
             level: 0,
             id: AgentId::new(name),

@@ -79,6 +79,7 @@ impl SimulatedAgent {
             reachable: true,
             reach: AdvertisedAddress { host: ip.clone(), ip },
             tunnel: None,
+            registry_logins: Vec::new(),
             storage: None,
             level: 0,
         };

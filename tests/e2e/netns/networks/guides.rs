@@ -50,40 +50,55 @@ fn wait_for_page(cluster: &Cluster, host: usize, arguments: &str) {
     cluster.wait_for(arguments, || (fetch(cluster, host, arguments) == "Welcome").then_some(()));
 }
 
-#[e2e(slots = 2, seconds = 25)]
-fn a_vps_serves_the_route_of_an_app_at_home() {
-    const GUIDE: &str = include_str!("../../../../docs/guides/vps.md");
+const VPS_GUIDE: &str = include_str!("../../../../docs/guides/vps.md");
+
+/// Follows the guide, with the VPS on host 0 and the master on host 1. Returns curl's arguments for the route.
+fn publish_on_restricted_vps(cluster: &mut Cluster) -> String {
+    let (address, scripts) = (cluster.lab.address(0).to_string(), blocks(VPS_GUIDE, "sh"));
+    let token =
+        succeed(shell(cluster.lab.node(1), &scripts[0].replace("vps.example.com", &address)));
+    let file = cluster.lab.node(0).root().join("bramble.toml");
+    std::fs::write(&file, blocks(VPS_GUIDE, "toml")[0].replace("TOKEN", token.trim())).unwrap();
+    cluster.lab.node_mut(0).set_env("BRAMBLE_CONFIG", file.to_str().unwrap());
+    cluster.lab.start([0]);
+    cluster.wait_for("the VPS", || (cluster.connected(1)? == 2).then_some(()));
+    assert!(cluster.lab.node(1).succeeds(&["node", "ls"]).contains("restricted"));
+    succeed(shell(cluster.lab.node(1), scripts[1]));
+    format!("-H 'Host: blog.example.com' {address}")
+}
+
+#[e2e(slots = 2, seconds = 45)]
+fn a_vps_serves_an_app_at_home_as_its_master_and_then_as_a_restricted_agent() {
     let plans = vec![
         Host::new("vps", "up"),
-        Host::new("home", "agent").behind_router(),
+        Host::new("home", "up").behind_router(),
         Host::new("client", "up"),
     ];
     let mut cluster = Cluster::of(plans, 1);
-    // The harness passes the actual address and token as flags, which take precedence.
-    for (host, config) in blocks(GUIDE, "toml").into_iter().enumerate() {
-        let file = cluster.lab.node(host).root().join("bramble.toml");
-        std::fs::write(&file, config).unwrap();
-        cluster.lab.node_mut(host).set_env("BRAMBLE_CONFIG", file.to_str().unwrap());
-    }
     cluster.start_some(2);
-    let (vps, address) = (cluster.lab.node(0), cluster.lab.address(0).to_string());
-    load_server(vps);
-    write_project(vps, blocks(GUIDE, "yaml")[0]);
-    blocks(GUIDE, "sh").into_iter().for_each(|script| drop(succeed(shell(vps, script))));
-    assert!(vps.succeeds(&["ps"]).contains("home"));
-    let route = format!("-H 'Host: blog.example.com' {address}");
+    let (home, address) = (cluster.lab.node(1), cluster.lab.address(0).to_string());
+    home.succeeds(&["node", "set", "vps", "--role", "edge"]);
+    load_server(home);
+    write_project(home, blocks(VPS_GUIDE, "yaml")[0]);
+    succeed(shell(home, "bramble deploy compose.yaml --wait"));
+    wait_for_page(&cluster, 2, &format!("-H 'Host: blog.example.com' {address}"));
+
+    home.succeeds(&["node", "rm", "vps", "--yes"]);
+    cluster.lab.node_mut(0).down();
+    std::fs::remove_dir_all(cluster.lab.node(0).data_dir()).unwrap();
+    let route = publish_on_restricted_vps(&mut cluster);
     wait_for_page(&cluster, 2, &route);
-    for port in [53, 8080] {
+    for port in [53, 8080, 8081] {
         assert!(
             fetch(&cluster, 2, &format!("{address}:{port}")).contains("Failed to connect"),
             "{port}"
         );
     }
-    let published = format!("{address}:8081");
-    wait_for_page(&cluster, 0, "127.0.0.1:8081");
-    assert!(fetch(&cluster, 2, &published).starts_with("curl: ("));
+
     cluster.lab.readdress(1);
-    wait_for_page(&cluster, 2, &route);
+    cluster.lab.node(1).succeeds(&["node", "set", "vps", "--publish", "8081"]);
+    wait_for_page(&cluster, 2, &format!("{address}:8081"));
+    assert_ne!(fetch(&cluster, 2, &route), "Welcome");
 }
 
 #[e2e(slots = 2, seconds = 15)]

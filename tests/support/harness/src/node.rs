@@ -165,6 +165,14 @@ impl Node {
         std::fs::read_to_string(self.root.path().join("banner")).unwrap_or_default()
     }
 
+    /// Moves the calling thread into the node's network.
+    pub fn enter_network(&self) {
+        let namespace = std::fs::File::open(format!("/proc/{}/ns/net", self.anchor.id()))
+            .expect("the network exists");
+        nix::sched::setns(namespace, nix::sched::CloneFlags::CLONE_NEWNET)
+            .expect("root can enter it");
+    }
+
     /// A command inside the node's network.
     pub fn inside(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");

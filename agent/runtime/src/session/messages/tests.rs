@@ -17,6 +17,7 @@ const PIPE_BYTES: usize = 256;
 
 fn record() -> Agent {
     Agent {
+        registry_logins: Vec::new(),
         storage: None,
         level: 0,
         id: AgentId::new("n1"),

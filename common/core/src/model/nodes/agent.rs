@@ -33,6 +33,9 @@ pub struct Agent {
     /// The highest feature level that the agent supports; 0 if it is too old to report one.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub level: u32,
+    /// The registries for which the node has credentials of its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub registry_logins: Vec<String>,
 }
 
 fn is_zero(level: &u32) -> bool {

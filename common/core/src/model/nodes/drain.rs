@@ -20,6 +20,8 @@ pub enum Ineligibility {
     Draining,
     /// A task of the app is being rebalanced off the agent, so its replacement must go elsewhere.
     Leaving,
+    /// The agent is restricted to other apps.
+    Restricted,
     /// The app joins a network, which the agent's version does not support.
     NetworksUnsupported,
     /// The app joins a network, and the agent's subnet is full, or no subnet was left for it.
@@ -106,7 +108,12 @@ impl State {
         let leaving = tasks.filter(|task| task.rebalanced.is_some());
         let leaving = leaving.map(|task| (task.agent_id.clone(), Ineligibility::Leaving));
         let draining = self.draining.keys().map(|id| (id.clone(), Ineligibility::Draining));
-        leaving.chain(draining).collect()
+        let restricted =
+            self.restricted.iter().filter(|(_, restriction)| !restriction.may_run(app_id));
+        leaving
+            .chain(draining)
+            .chain(restricted.map(|(id, _)| (id.clone(), Ineligibility::Restricted)))
+            .collect()
     }
 
     /// Returns the tasks that are being rebalanced and have not exited, with their apps.

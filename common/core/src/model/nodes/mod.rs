@@ -5,5 +5,7 @@ pub(super) mod drain;
 pub(super) mod host_alert;
 pub(super) mod node;
 pub(super) mod offer;
+pub(super) mod restriction;
+pub(super) mod rotation;
 pub(super) mod subnet;
 pub(super) mod vitals;

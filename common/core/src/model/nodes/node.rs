@@ -1,6 +1,6 @@
 //! Nodes admitted to the cluster, and the data of the cluster itself.
 
-use crate::model::{DataKey, NodeId, Sealed, Time};
+use crate::model::{DataKey, NodeId, RetiredCa, Sealed, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -46,7 +46,7 @@ pub struct Cluster {
     /// present certificates signed by these CAs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub previous: Vec<Vec<u8>>,
-    /// A removed master still knows the CA key and the data key, so both must be replaced.
+    /// The CA key and the data key must be replaced, on request or because a removed master knows them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rotation_due: bool,
 }
@@ -61,7 +61,8 @@ pub struct NodeTombstone {
     pub at: Time,
 }
 
-/// Number of previous CAs retained. A node that was offline for more rotations has to rejoin.
+/// Number of previous CAs retained. A node that was offline for more rotations has to rejoin,
+/// unless a master that it knows is left.
 pub const PREVIOUS_CAS_MAX: u32 = 8;
 /// Maximum number of removed nodes that are remembered. A node that has dropped off the list still
 /// cannot connect, because it is not a member, but it gets a less specific error.
@@ -90,4 +91,10 @@ pub struct NewKeys {
     pub ca_key: Sealed,
     pub join_secret_sha256: String,
     pub join_token: Sealed,
+    /// The number of requests before the keys were generated.
+    #[serde(default)]
+    pub requests: u64,
+    /// Includes the CA that is replaced. Empty below `level::KEY_ROTATION`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retired_cas: Vec<RetiredCa>,
 }

@@ -48,6 +48,11 @@ fn is_host_file(fetch: &Fetch) -> bool {
 }
 
 impl App {
+    pub fn mounts_host_path(&self, path: &str) -> bool {
+        let mut volumes = self.container.iter().flat_map(|container| &container.volumes);
+        volumes.any(|volume| matches!(volume, Volume::Host { host_path, .. } if host_path.trim_end_matches('/') == path))
+    }
+
     /// Returns the permissions that the app needs from a node.
     pub fn permissions(&self) -> BTreeSet<Permission> {
         let mut required = BTreeSet::new();

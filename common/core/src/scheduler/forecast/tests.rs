@@ -7,6 +7,7 @@ fn state(agents: &[&str]) -> State {
     let mut state = State::default();
     for name in agents {
         let agent = Agent {
+            registry_logins: Vec::new(),
             storage: None,
             id: AgentId::new(*name),
             name: name.to_string(),

@@ -1,10 +1,12 @@
 //! Tests of removing nodes and replacing keys.
 
+use super::rotation::replace_keys;
 use super::*;
 use crate::model::{
     Agent, AgentId, AgentSettings, AppId, Cluster, DataKey, Instance, Node, Resources, Sealed,
     SecretRecord, Time,
 };
+use crate::model::{NewKeys, PREVIOUS_CAS_MAX};
 use std::collections::BTreeMap;
 
 fn sealed(byte: u8) -> Sealed {
@@ -90,6 +92,7 @@ fn removing_a_node_deletes_its_agent_state() {
     let mut state = three_nodes();
     let agent_id = AgentId::new("c");
     let agent = Agent {
+        registry_logins: Vec::new(),
         storage: None,
         id: agent_id.clone(),
         name: "pi-c".into(),
@@ -141,6 +144,8 @@ fn tombstones_are_pruned_oldest_first() {
 fn keys(replaces: &str, version: u64) -> NewKeys {
     let copies = ["a", "gone"].map(|id| (NodeId::new(id), sealed(6))).into();
     NewKeys {
+        requests: 0,
+        retired_cas: Vec::new(),
         replaces: replaces.into(),
         data_key: DataKey { id: "l".into(), copies },
         secrets: [("s".to_string(), (version, sealed(5)))].into(),
@@ -184,4 +189,17 @@ fn previous_cas_are_bounded() {
     }
     let previous = state.cluster.expect("the cluster is bootstrapped").previous;
     assert_eq!(previous.len(), PREVIOUS_CAS_MAX as usize);
+}
+
+#[test]
+fn keys_from_before_a_removal_are_replaced_again() {
+    let mut state = State { level: crate::level::LEVEL, ..three_nodes() };
+    rotation::request(&mut state);
+    let early = NewKeys { requests: state.rotations.requests, ..keys("k", 7) };
+    remove(&mut state, "b").unwrap();
+    replace_keys(&mut state, &early).unwrap();
+    assert!(state.is_rotation_due());
+    rotation::confirm_ca(&mut state, &NodeId::new("a"), &early.ca_certificate);
+    rotation::confirm_ca(&mut state, &NodeId::new("c"), &[1]);
+    assert_eq!(state.rotations.outdated, [NodeId::new("c")].into());
 }

@@ -120,6 +120,9 @@ fn location(request: &Request<'_>, id: &AppId) -> Option<HeaderValue> {
 pub(crate) async fn put(call: &RequestContext, id: AppId, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
     let update = parse::app_update(&request.body).map_err(wrong_type)?;
+    if update.rollback().is_some() {
+        call.audit.mark_rollback();
+    }
     // Hold the lock from the read until the commit, or a concurrent update would be lost.
     let _guard = call.shared.edit_locks.lock_app(&id).await;
     let record = request.record(&id);

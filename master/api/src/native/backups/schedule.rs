@@ -16,6 +16,7 @@ use bramble_core::model::{
 };
 use bramble_master::backup::offsite::{self, BackupSecret};
 use bramble_master::propose::ProposeError;
+use bramble_protocol::backup::DEFAULT_IMAGE;
 use bramble_protocol::backup::SECRETS_PREFIX;
 use bramble_protocol::native::{BackupSchedulePatch, BackupScheduleView};
 use bramble_protocol::secret::Secret;
@@ -24,7 +25,6 @@ use http::StatusCode;
 use std::collections::BTreeMap;
 
 const DEFAULT_SCHEDULE: &str = "0 3 * * *";
-const DEFAULT_IMAGE: &str = "restic/restic:0.18.1";
 const DEFAULT_MEMORY_MIB: u32 = 256;
 const MEMORY_MIB_MIN: u32 = 96;
 const VALUE_BYTES_MAX: usize = 32 * 1024;

@@ -63,6 +63,9 @@ impl Deployment<'_> {
         let Self { call, group, request, .. } = self;
         let store = &call.api().store;
         checks::request(self)?;
+        if self.restores.is_some() {
+            call.audit.mark_rollback();
+        }
         let _guard = call.shared.edit_locks.lock_all().await;
         let record = store.read(|state| state.projects.get(group).cloned()).unwrap_or_default();
         let current = Contents::load(call, group, record.revisions.last())?.unwrap_or_default();

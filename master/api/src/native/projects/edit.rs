@@ -32,6 +32,7 @@ fn stored(
     group: &GroupId,
     number: Option<u64>,
 ) -> Result<StoredSource, ApiError> {
+    authorization::permit_name(call, group.as_str())?;
     let store = &call.api().store;
     let secrets = store
         .read(|state| Vec::from_iter(state.services_of(group).flat_map(|app| app.task_secrets())));

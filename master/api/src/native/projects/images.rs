@@ -43,6 +43,7 @@ pub(crate) async fn remove(
 
 fn check_name(call: &RequestContext, project: &str, name: &str) -> Result<(), ApiError> {
     let group = group_of(call, project)?;
+    crate::authorization::permit_name(call, group.as_str())?;
     let is_private = project_of_image(name) == Some(name_of(&group)) && !name.contains('@');
     is_private
         .then_some(())

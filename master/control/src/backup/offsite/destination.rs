@@ -105,7 +105,11 @@ impl<'a> ResticDestination<'a> {
         data: Option<Mount<'_>>,
     ) -> Result<Session, FullBackupError> {
         let node = self.leader.agent_name(agent_id);
-        if self.leader.store.read(|state| state.is_draining(agent_id)) {
+        if self
+            .leader
+            .store
+            .read(|state| state.is_draining(agent_id) || state.is_restricted(agent_id))
+        {
             return Err(FullBackupError::Unschedulable {
                 place: node,
                 memory_mib: self.repository.memory_mib,

@@ -32,6 +32,7 @@ fn bootstrap_command() -> Command {
 
 fn register_agent(n: u64) -> Command {
     let agent = Agent {
+        registry_logins: Vec::new(),
         storage: None,
         level: 0,
         id: node_id(n).agent(),

@@ -114,7 +114,7 @@ fn actions(context: &Context<'_>, record: &AppRecord, instance: &Instance) -> Ma
             op::KillPodInstance::new(id, instance.id.as_str()),
         )
     };
-    let task = instance.task.as_ref().filter(|_| context.request.may(Role::Operate, id));
+    let task = instance.task.as_ref().filter(|_| context.request.may(Role::Deploy, id));
     let terminal = |task: &TaskId| format!("/ui/terminal/{}", links::encode(task.as_str()));
     html! {
         a href=(links::logs_url(id, instance.id.as_str())) { (t.view_logs()) }

@@ -99,7 +99,7 @@ fn header(context: &Context<'_>, health: &Health<'_>) -> Markup {
             None => (name, links::with_query("/ui/apps".into(), [("q", &id[..=end])])),
         }
     }));
-    let may_operate = context.request.may(Role::Operate, id);
+    let may_operate = context.request.may(Role::Deploy, id);
     let scale = Form {
         submit: t.scale(),
         ..Form::new(t.scale_app(), update(app), json!({"instances": "{+instances}"}))

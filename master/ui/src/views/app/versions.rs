@@ -12,8 +12,7 @@ pub fn render(context: &Context<'_>, record: &AppRecord) -> Markup {
     let (t, current) = (context.t, &*record.app);
     let all: Vec<&App> =
         record.versions.iter().map(|version| &**version).chain([current]).collect();
-    let may_roll_back =
-        !current.is_pod() && context.request.may(Role::Operate, current.id.as_str());
+    let may_roll_back = !current.is_pod() && context.request.may(Role::Deploy, current.id.as_str());
     html! { ol.card.list { @for (index, app) in all.iter().enumerate().rev() {
         @let version = timestamp::format(app.version);
         @let changes = all[..index].last().map(|previous| differences(previous, app));

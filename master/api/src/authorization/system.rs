@@ -1,0 +1,19 @@
+//! Reserves for administrators the workloads that get the cluster's own secrets, and the images that they run.
+
+use bramble_core::model::{App, State, qualified_name};
+use bramble_protocol::backup::DEFAULT_IMAGE;
+use bramble_protocol::is_admin_secret;
+use std::collections::BTreeSet;
+
+/// Whoever chooses a workload's code needs the rights for these, also if it already has them.
+pub(super) fn admin_secrets(app: &App) -> impl Iterator<Item = String> + use<> {
+    app.task_secrets().into_iter().map(|secret| secret.source).filter(|name| is_admin_secret(name))
+}
+
+pub(super) fn images(state: &State) -> BTreeSet<String> {
+    let jobs = state.jobs.values().map(|record| &*record.job.app);
+    let all = state.apps.values().map(|record| &*record.app).chain(jobs);
+    let in_use = all.filter(|app| admin_secrets(app).next().is_some()).flat_map(App::images);
+    let of_backups = state.backups.iter().map(|backups| &*backups.settings.repository.image);
+    in_use.chain(of_backups.chain([DEFAULT_IMAGE]).map(qualified_name)).collect()
+}

@@ -1,0 +1,53 @@
+//! Lists and changes the grants of the role `deploy`.
+
+use super::{invalid, parse, users};
+use crate::call::RequestContext;
+use crate::change;
+use crate::error::ApiError;
+use crate::transport::reply::{self, Reply};
+use axum::body::Body;
+use bramble_core::command::Command;
+use bramble_core::level;
+use bramble_core::model::{GRANTS_MAX, Grant};
+use bramble_protocol::native::{GrantChange, GrantView};
+use http::StatusCode;
+
+pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
+    let all = call.api().store.read(|state| state.grants.clone());
+    let views = all.iter().flat_map(|(group, grants)| {
+        grants.iter().map(|grant| GrantView { group: group.to_string(), grant: grant.to_string() })
+    });
+    Ok(reply::json(StatusCode::OK, &Vec::from_iter(views)))
+}
+
+pub(crate) async fn change(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+    let GrantChange { group, add, remove } = parse(call, body).await?;
+    call.require_level(level::DEPLOY_ROLE, "grants")?;
+    let grants = |field, texts: Vec<String>| {
+        texts
+            .iter()
+            .map(|text| text.parse::<Grant>().map_err(|error| invalid(field, error)))
+            .collect::<Result<Vec<_>, _>>()
+    };
+    if group.is_empty() {
+        return Err(invalid("group", "must name a group, such as /shop"));
+    }
+    let (group, add, remove) =
+        (users::group(&group)?, grants("add", add)?, grants("remove", remove)?);
+    let all = call.api().store.read(|state| state.grants.clone());
+    if let Some(absent) =
+        remove.iter().find(|grant| all.get(&group).is_none_or(|own| !own.contains(grant)))
+    {
+        return Err(ApiError::Argument(format!(
+            "{group} does not have the grant {absent}. See `bramble grant ls`"
+        )));
+    }
+    if !add.is_empty() && all.values().flatten().count() + add.len() > GRANTS_MAX {
+        return Err(invalid("add", format!("a cluster has at most {GRANTS_MAX} grants")));
+    }
+    call.audit.mention(group.as_str());
+    add.iter().for_each(|grant| call.audit.mention(&format!("+{grant}")));
+    remove.iter().for_each(|grant| call.audit.mention(&format!("-{grant}")));
+    change::commit(call, Command::ChangeGrants { group, add, remove }).await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}

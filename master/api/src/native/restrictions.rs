@@ -1,0 +1,126 @@
+//! Creates agent tokens, and sets what a restricted agent gets.
+
+use super::{invalid, key_rotation, parse, users};
+use crate::call::RequestContext;
+use crate::change;
+use crate::error::ApiError;
+use crate::transport::reply::{self, Reply};
+use axum::body::Body;
+use bramble_core::command::Command;
+use bramble_core::level;
+use bramble_core::model::{
+    AgentId, AgentToken, AppPolicy, DAY_MS, GroupId, Label, OverlayTransport, Published,
+    Restriction, RestrictionChange,
+};
+use bramble_core::units::parse_duration;
+use bramble_net::{JoinToken, split_address};
+use bramble_protocol::native::{AgentTokenRequest, RestrictionView, Token};
+use http::StatusCode;
+
+const TTL_MS_MAX: u64 = 365 * DAY_MS;
+const ITEMS_MAX: usize = 1000;
+const DEFAULT_PORT: u16 = 7443;
+const ADDRESS_BYTES_MAX: usize = 260;
+
+pub(crate) async fn create_token(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+    let AgentTokenRequest { ttl, address } = parse(call, body).await?;
+    let ttl_ms =
+        ttl.map_or(Some(DAY_MS), |text| u64::try_from(parse_duration(&text)?.as_millis()).ok());
+    let ttl_ms = ttl_ms
+        .filter(|ms| (1000..=TTL_MS_MAX).contains(ms))
+        .ok_or_else(|| invalid("ttl", "must be a duration from 1s to 365d"))?;
+    let address = parse_address(&address.unwrap_or_default())?;
+    key_rotation::settle(call).await;
+    let store = &call.api().store;
+    if !store.read(|state| state.all_nodes_support(level::RESTRICTED_AGENTS)) {
+        return Err(ApiError::Argument("agent tokens need bramble 0.4.0 on all nodes, and its feature level. See `bramble node ls`".into()));
+    }
+    if store.read(|state| state.settings.network_transport == Some(OverlayTransport::Plain)) {
+        return Err(ApiError::Argument(
+            "a restricted agent needs network-transport=wireguard".into(),
+        ));
+    }
+    let generated =
+        store.read(|state| JoinToken::generate(&state.cluster.as_ref()?.ca_certificate).ok());
+    let secret = JoinToken { is_restricted: true, ..generated.ok_or(ApiError::NoLeader)? };
+    let token = AgentToken { expires_at: store.date().plus_ms(ttl_ms), address, used_by: None };
+    change::commit(
+        call,
+        Command::Restrict(
+            RestrictionChange::CreateToken { sha256: secret.secret_sha256(), token }.into(),
+        ),
+    )
+    .await?;
+    Ok(reply::json(StatusCode::CREATED, &Token { token: secret.to_string() }))
+}
+
+fn parse_address(text: &str) -> Result<Option<String>, ApiError> {
+    let address =
+        if text.contains(':') { text.to_string() } else { format!("{text}:{DEFAULT_PORT}") };
+    let is_plain = text.len() <= ADDRESS_BYTES_MAX
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || ".-:[]".contains(c));
+    match () {
+        () if text.is_empty() => Ok(None),
+        () if is_plain && split_address(&address).is_ok() => Ok(Some(address)),
+        () => Err(invalid("address", "must be HOST or HOST:PORT, such as vps.example.com")),
+    }
+}
+
+pub(super) fn view(Restriction { run, published, address }: &Restriction) -> RestrictionView {
+    let publish = published.hosts.iter().cloned().chain(published.ports.iter().map(u16::to_string));
+    RestrictionView {
+        run: Some(run.iter().map(GroupId::to_string).collect()),
+        publish: Some(publish.collect()),
+        address: address.clone(),
+    }
+}
+
+pub(super) fn command(
+    call: &RequestContext,
+    agent_id: &AgentId,
+    patch: RestrictionView,
+) -> Result<Command, ApiError> {
+    let current = call.api().store.read(|state| state.restricted.get(agent_id).cloned());
+    let mut restriction = current.ok_or_else(|| ApiError::Argument("this node is not restricted: it runs and serves every app. A restricted agent joins with a token from `bramble token create`".into()))?;
+    if [&patch.run, &patch.publish].into_iter().flatten().any(|items| items.len() > ITEMS_MAX) {
+        return Err(invalid("restriction", format!("a list has at most {ITEMS_MAX} items")));
+    }
+    if let Some(paths) = patch.run {
+        restriction.run = paths.iter().map(|path| users::group(path)).collect::<Result<_, _>>()?;
+        if restriction.run.contains(&GroupId::root()) {
+            return Err(invalid("run", "must name an app or a group, such as /edge"));
+        }
+    }
+    if let Some(items) = patch.publish {
+        restriction.published = parse_published(&items)?;
+    }
+    if let Some(address) = patch.address {
+        restriction.address = parse_address(&address)?;
+    }
+    Ok(Command::Restrict(RestrictionChange::Set { agent_id: agent_id.clone(), restriction }.into()))
+}
+
+/// Hostnames are read like those of a route.
+fn parse_published(items: &[String]) -> Result<Published, ApiError> {
+    const LABEL: &str = "HAPROXY_0_VHOST";
+    let mut published = Published::default();
+    for item in items {
+        let is_host = item.contains(|c: char| c.is_alphabetic() || c == '.')
+            && !item.contains([':', '/', ' '])
+            && Label::named(LABEL).is_some_and(|label| label.error(item).is_none());
+        match item.parse() {
+            Ok(port @ 1..) => _ = published.ports.insert(port),
+            _ if is_host => {
+                let labels = [(LABEL.into(), item.clone())].into();
+                published.hosts.extend(AppPolicy::of(&labels).for_port(0, &labels).hosts());
+            }
+            _ => {
+                return Err(invalid(
+                    "publish",
+                    format!("{item:?} is neither a route's hostname nor a service port"),
+                ));
+            }
+        }
+    }
+    Ok(published)
+}

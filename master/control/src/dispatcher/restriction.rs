@@ -1,0 +1,176 @@
+//! Decides every message and stream between the leader and a restricted agent.
+//!
+//! Each match is exhaustive, so a new message does not compile until it has a decision.
+
+use bramble_core::deploy::image_pulls;
+use bramble_core::model::{
+    Agent, AgentId, App, NodeId, State, StorageSupport, TaskId, VolumeId, qualified_name,
+};
+use bramble_protocol::logs::TaskSelector;
+use bramble_protocol::message::{StreamRequest, ToMaster};
+use std::net::IpAddr;
+
+pub(super) struct Restricted<'a> {
+    pub state: &'a State,
+    pub id: &'a AgentId,
+}
+
+impl Restricted<'_> {
+    /// Returns the record to register, without the claims that would affect other nodes.
+    pub fn record(&self, claimed: Agent, seen_at: Option<IpAddr>) -> Option<Agent> {
+        let Agent {
+            id,
+            name: _,
+            total,
+            ports,
+            attributes,
+            reachable: _,
+            mut reach,
+            mut tunnel,
+            storage: _,
+            level,
+            registry_logins: _,
+        } = claimed;
+        let name = self.state.nodes.get(&NodeId::new(id.as_str()))?.name.clone();
+        reach.ip = seen_at?.to_canonical().to_string();
+        reach.host.clone_from(&reach.ip);
+        let mut others = self
+            .state
+            .agents
+            .values()
+            .filter(|other| other.id != id)
+            .flat_map(|other| &other.tunnel);
+        tunnel.take_if(|own| others.any(|other| other.public_key == own.public_key));
+        tunnel.iter_mut().for_each(|tunnel| tunnel.host_networks.clear());
+        let storage =
+            Some(StorageSupport { btrfs_missing: Some("it is a restricted agent".into()) });
+        Some(Agent {
+            id,
+            name,
+            total,
+            ports,
+            attributes,
+            reachable: true,
+            reach,
+            tunnel,
+            storage,
+            level,
+            registry_logins: Vec::new(),
+        })
+    }
+
+    /// Removes what concerns others from a message, and returns whether the rest is to be handled.
+    pub fn admits(&self, message: &mut ToMaster) -> bool {
+        match message {
+            // These name no object, and apply to the session's agent.
+            ToMaster::Hello { .. }
+            | ToMaster::TableApplied(_)
+            | ToMaster::Resync
+            | ToMaster::Renewed { ca: _ }
+            | ToMaster::Renew { requested_ms: _ } => true,
+            ToMaster::Offer(offer) => {
+                offer.hostname = self.state.agent_name(self.id);
+                offer.agent_id == *self.id
+            }
+            ToMaster::Statuses(statuses) => {
+                statuses.retain(|status| {
+                    self.state.tasks_on(self.id).any(|(_, task)| task.id == status.task_id)
+                });
+                for status in statuses {
+                    status.image_digests.clear();
+                    status.executor_updates.clear();
+                }
+                true
+            }
+            ToMaster::VolumesRemoved(ids) => {
+                ids.retain(|id| {
+                    self.state
+                        .released_copies()
+                        .any(|(holder, released, _)| (holder, released) == (self.id, id))
+                });
+                !ids.is_empty()
+            }
+            ToMaster::Volumes(reports) => {
+                reports.retain(|(id, report)| report.is_none() || self.owns(id));
+                reports
+                    .iter_mut()
+                    .flat_map(|(_, report)| report)
+                    .for_each(|report| report.replicas.clear());
+                true
+            }
+            // No node takes an image from it, or waits for its pull.
+            ToMaster::Images(_) => false,
+            ToMaster::FindHolders { request_id: _, reference: _, digest: _, claim } => {
+                *claim = None;
+                true
+            }
+        }
+    }
+
+    /// Returns whether the leader may send a request, and believe its response.
+    pub fn may_receive(&self, request: &StreamRequest) -> bool {
+        use StreamRequest as Request;
+        match request {
+            Request::Logs { task_id, .. }
+            | Request::Exec { task_id, .. }
+            | Request::File { task_id, .. } => self.may_have_run(task_id),
+            Request::Usage { app, span: _ } => {
+                app.iter().all(|app| self.state.is_concerned(self.id, app))
+            }
+            Request::Volume { id, request: _ } => self.owns(id),
+            Request::PullImage { reference, .. } => self.uses_image(reference),
+            Request::Measure | Request::ListVolumes | Request::Os(_) | Request::StageOs => true,
+            // The data of a host path must not follow its node's name to a restricted agent.
+            Request::HostDirectory { path, request: _ } | Request::RestorePath { path, .. } => {
+                self.apps().any(|app| app.mounts_host_path(path))
+            }
+            Request::LoadImage
+            | Request::LoadNamed { .. }
+            | Request::ListImages
+            | Request::RemoveImages { .. }
+            | Request::FetchImage { .. }
+            | Request::SaveImage { .. }
+            | Request::InspectImage { .. }
+            | Request::Probe(_)
+            | Request::LendScratch
+            | Request::QueryLogs(_) => false,
+        }
+    }
+
+    /// Returns the definitions of the node's tasks, and those that it may run.
+    fn apps(&self) -> impl Iterator<Item = &App> {
+        let running =
+            self.state.tasks_on(self.id).filter_map(|(instance, _)| self.state.app_of(instance));
+        let may_run = |app: &&App| {
+            self.state
+                .restricted
+                .get(self.id)
+                .is_some_and(|restriction| restriction.may_run(&app.id))
+        };
+        running.chain(self.state.apps.values().map(|record| &*record.app).filter(may_run))
+    }
+
+    fn may_have_run(&self, task: &TaskId) -> bool {
+        self.apps().any(|app| TaskSelector::of_app(&app.id).matches(task))
+    }
+
+    fn owns(&self, id: &VolumeId) -> bool {
+        self.state.volumes.get(id).is_some_and(|volume| volume.node.as_ref() == Some(self.id))
+    }
+
+    pub fn uses_image(&self, reference: &str) -> bool {
+        let pinned =
+            self.apps().flat_map(|app| image_pulls(self.state, app)).map(|pull| pull.reference);
+        let own_volumes =
+            self.state.volumes.values().filter(|volume| volume.node.as_ref() == Some(self.id));
+        let mut all = pinned
+            .chain(self.apps().flat_map(App::images))
+            .chain(own_volumes.filter_map(|volume| volume.seed.clone()));
+        let name = qualified_name(reference);
+        let digest = name.split_once('@').map(|(_, digest)| digest.to_string());
+        all.any(|own| {
+            qualified_name(&own) == name
+                || digest.iter().any(|digest| self.state.image_digests(&own).contains(digest))
+        })
+    }
+}
