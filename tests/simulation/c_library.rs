@@ -1,9 +1,10 @@
-//! Overrides libc's `getrandom` and `clock_gettime` with the run's seed and clock. Symbols in the
+//! Overrides libc's `getrandom`, `syscall` and `clock_gettime` with the run's seed and clock. Symbols in the
 //! executable take precedence over libc's, for all code that is linked into it.
 #![allow(unsafe_code, reason = "symbols of the C library are defined here")]
 
 use bramble_simulation::determinism;
 use libc::{c_int, c_long, c_uint, c_void, clockid_t, size_t, ssize_t, timespec};
+use std::sync::atomic::{AtomicPtr, Ordering};
 
 // SAFETY: the name and signature are those of getrandom(2) in the C library, and so is the
 // contract: `buffer` is valid for writes of `length` bytes.
@@ -17,7 +18,7 @@ unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uin
         }
     }
     // SAFETY: the same call with the caller's arguments.
-    let result = unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) };
+    let result = unsafe { real_syscall()(libc::SYS_getrandom, buffer, length, flags) };
     ssize_t::try_from(result).unwrap_or(-1)
 }
 
@@ -47,4 +48,38 @@ unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_i
     // SAFETY: the same call with the caller's arguments.
     let result = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) };
     c_int::try_from(result).unwrap_or(-1)
+}
+
+type Syscall = unsafe extern "C" fn(c_long, ...) -> c_long;
+
+/// Takes no lock, because locks make system calls.
+fn real_syscall() -> Syscall {
+    static ADDRESS: AtomicPtr<c_void> = AtomicPtr::new(std::ptr::null_mut());
+    if ADDRESS.load(Ordering::Relaxed).is_null() {
+        // SAFETY: the name is a C string.
+        ADDRESS
+            .store(unsafe { libc::dlsym(libc::RTLD_NEXT, c"syscall".as_ptr()) }, Ordering::Relaxed);
+    }
+    // SAFETY: the C library has this function, with this signature.
+    unsafe { std::mem::transmute::<*mut c_void, Syscall>(ADDRESS.load(Ordering::Relaxed)) }
+}
+
+/// ring generates keys with the raw system call.
+// SAFETY: Linux ABIs pass variadic integers like fixed ones, and the kernel ignores surplus arguments.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn syscall(
+    number: c_long,
+    a: usize,
+    b: usize,
+    c: usize,
+    d: usize,
+    e: usize,
+    f: usize,
+) -> c_long {
+    if number == libc::SYS_getrandom {
+        // SAFETY: the same call with the caller's arguments.
+        return unsafe { getrandom(a as *mut c_void, b, c as c_uint) as c_long };
+    }
+    // SAFETY: the same call with the caller's arguments.
+    unsafe { real_syscall()(number, a, b, c, d, e, f) }
 }

@@ -279,3 +279,16 @@ fn the_certificate_of_a_removed_route_is_deleted_after_its_lifetime() {
     eventually("the deletion", || (!has(&node, "gone")).then_some(()));
     assert!(has(&node, "kept"));
 }
+
+#[e2e(full)]
+fn the_certificates_of_a_lost_node_are_ordered_again() {
+    let (node, _servers) = start(LONG_S);
+    deploy(&node, "shop.example.com", None);
+    wait_for_acme(&node, "shop.example.com");
+    drop(node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]));
+    let before = orders(&node);
+    let report = node.succeeds(&["node", "rm", "second", "--lost", "--yes"]);
+    assert!(report.contains("shop.example.com"), "{report}");
+    eventually("another order", || (orders(&node) > before).then_some(()));
+    wait_for_https(&node, "shop.example.com", &acme_root(&node));
+}

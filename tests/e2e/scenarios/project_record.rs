@@ -81,7 +81,7 @@ fn a_service_keeps_running_if_its_new_version_cannot_start() {
 #[e2e(seconds = 15)]
 fn a_groups_user_sends_files_to_its_own_project_only() {
     let node = started("n1");
-    node.succeeds(&["user", "create", "ci", "operate:/shop", "--no-password"]);
+    node.succeeds(&["user", "create", "ci", "deploy:/shop", "--no-password"]);
     let token = node.succeeds(&["user", "token", "ci", "deploy"]);
     let fingerprint = node.succeeds(&["ca", "--fingerprint"]);
     let file =

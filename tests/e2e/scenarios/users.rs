@@ -197,3 +197,24 @@ fn an_open_api_does_not_let_anonymous_clients_become_administrators() {
     }
     assert_eq!(status("PUT", "joe/tokens/ci", &["-u", &format!("joe:{PASSWORD}")]), "201");
 }
+
+#[e2e]
+fn an_operator_cannot_load_the_image_of_backups() {
+    let node = Node::builder().start();
+    node.succeeds(&["user", "create", "joe", "operate", "--no-password"]);
+    let token = node.succeeds(&["user", "token", "joe", "laptop"]);
+    let fingerprint = node.succeeds(&["ca", "--fingerprint"]);
+    for (name, is_allowed) in [("restic/restic:0.18.1", false), ("other", true)] {
+        let mut load = node.inside(&bramble_tests::bramble().display().to_string());
+        load.args(["image", "load"])
+            .arg(bramble_tests::BusyboxImage::new(name, &["true"]).save(node.root()));
+        load.envs([
+            ("BRAMBLE_URL", "https://localhost:8080"),
+            ("BRAMBLE_TOKEN", token.trim()),
+            ("BRAMBLE_FINGERPRINT", fingerprint.trim()),
+        ]);
+        let output = load.output().unwrap();
+        assert_eq!(output.status.success(), is_allowed, "{output:?}");
+    }
+    assert!(!node.succeeds(&["image", "ls"]).contains("restic"));
+}

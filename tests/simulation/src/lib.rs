@@ -25,6 +25,7 @@ mod faults;
 mod framework;
 mod host;
 mod invariants;
+mod keys;
 mod master;
 mod net;
 mod planted;

@@ -2,6 +2,7 @@
 //! real leader loops. Only the setup is reimplemented, because `master::server` also binds sockets.
 
 use crate::framework::Schedulers;
+use crate::keys::KeyExchange;
 use crate::net::{ClientResponse, Net, NodeIndex, Packet};
 use crate::planted::{self, Planted};
 use crate::port::Port;
@@ -19,6 +20,8 @@ use bramble_master::control::{self, Control};
 use bramble_master::dispatcher::Dispatcher;
 use bramble_master::frameworks::Calls;
 use bramble_master::leader::LeaderState;
+use bramble_master::membership::authority::Authority;
+use bramble_master::membership::bootstrap::BootstrapKeys;
 use bramble_master::peer_contacts::PeerContacts;
 use bramble_master::propose::{Propose, ProposeError};
 use bramble_master::store::Store;
@@ -49,8 +52,9 @@ pub struct MasterNode {
     pub id: NodeId,
     pub dir: PathBuf,
     pub disk: Arc<FakeDisk>,
-    /// Not used, but the vault needs a key.
     pub key: NodeKey,
+    /// `None` in a run without key rotations.
+    pub cluster_keys: Option<BootstrapKeys>,
     /// `None` in a run without frameworks.
     pub schedulers: Option<Schedulers>,
     pub reads: Reads,
@@ -63,6 +67,7 @@ pub struct MasterNode {
 /// Handles to the components of a running master.
 #[derive(Clone)]
 pub struct MasterHandles {
+    pub ca: Arc<Authority>,
     pub consensus: Arc<Consensus>,
     pub store: Arc<Store>,
     pub leader_state: Arc<LeaderState>,
@@ -133,11 +138,12 @@ impl MasterNode {
         net: Net,
         node_index: NodeIndex,
         nodes: Arc<Vec<NodeId>>,
-        masters: Arc<Vec<NodeId>>,
+        peers: Vec<MasterNode>,
         bootstraps: bool,
         planted: Option<Planted>,
     ) {
         let port = Port::new(net, node_index);
+        let masters = Arc::new(nodes[..peers.len()].to_vec());
         let (sender, mut inbox) = mpsc::unbounded_channel();
         register(&self.dir, self.disk.clone());
         let mut config = ConsensusConfig::new(&self.dir, self.id.clone());
@@ -172,7 +178,17 @@ impl MasterNode {
         let statuses = planted::statuses(planted, &propose);
         let leader_state =
             Arc::new(LeaderState { offers: planted::offers(planted), ..<_>::default() });
-        let vault = Arc::new(Vault::new(&self.key, store.clone(), propose.clone()));
+        let vault = Arc::new(
+            Vault::new(&self.key, store.clone(), propose.clone()).with_node_id(self.id.clone()),
+        );
+        let exchange = Arc::new(KeyExchange { port: port.clone(), masters: peers });
+        let ca = Arc::new(Authority {
+            store: store.clone(),
+            propose: propose.clone(),
+            vault: vault.clone(),
+            bootstrap_keys: self.cluster_keys,
+            peers: Some(exchange.clone()),
+        });
         let (leadership, directory) = (consensus.leadership(), Arc::default());
         let dispatcher = Dispatcher::new(
             store.clone(),
@@ -206,9 +222,12 @@ impl MasterNode {
             contacts: heartbeats.clone(),
         };
         tokio::spawn(send_heartbeats(port.clone(), masters.len()));
-        tokio::spawn(run_leader_loops(consensus.clone(), control, dispatcher.clone()));
+        tokio::spawn(run_leader_loops(consensus.clone(), control, dispatcher.clone(), ca.clone()));
         tokio::spawn(self.reads.run(consensus.clone(), store.clone(), planted));
-        let handles = MasterHandles { consensus: consensus.clone(), store, leader_state };
+        let handles = MasterHandles { consensus: consensus.clone(), store, leader_state, ca };
+        if handles.ca.bootstrap_keys.is_some() {
+            tokio::spawn(exchange.run(handles.clone()));
+        }
         if let Some(storage) = self.storage {
             Operator { master: handles.clone(), port: port.clone(), storage, planted }.spawn();
         }
@@ -216,6 +235,9 @@ impl MasterNode {
         port.net.connect(node_index, sender);
         while let Some(packet) = inbox.recv().await {
             match port.take(packet) {
+                Some(Packet::Request { from, id, body }) if body.is_empty() => {
+                    port.net.send(port.me, from, Packet::Reply { id, body })
+                }
                 Some(Packet::Request { from, id, body }) => {
                     tokio::spawn(handle_raft_request(
                         consensus.clone(),
@@ -285,6 +307,7 @@ async fn run_leader_loops(
     consensus: Arc<Consensus>,
     control: Control,
     dispatcher: Arc<Dispatcher>,
+    ca: Arc<Authority>,
 ) {
     let mut leadership = consensus.leadership();
     loop {
@@ -293,6 +316,10 @@ async fn run_leader_loops(
             Err(_) => return,
         };
         let term = CancellationToken::new();
+        if ca.bootstrap_keys.is_some() {
+            let (ca, term) = (ca.clone(), term.clone());
+            tokio::spawn(async move { ca.maintain_keys(term).await });
+        }
         let loops = tokio::spawn(control::run(control.clone(), term.clone()));
         let (watch, cancelled) = (dispatcher.clone(), term.clone());
         let watch = tokio::spawn(async move { watch.lead(cancelled).await });

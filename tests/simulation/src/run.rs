@@ -1,6 +1,7 @@
 //! A single run: injects faults, then heals them and waits for the cluster to converge.
 
 mod dates;
+mod keys;
 mod node_loss;
 mod reversion;
 mod slow_hardware;
@@ -44,6 +45,8 @@ enum Scenario {
     Reversion,
     /// Outages of the whole site over many years, with wrong clocks.
     Years,
+    /// Faults during key rotations.
+    Keys,
 }
 
 impl Scenario {
@@ -52,6 +55,7 @@ impl Scenario {
             (Some(Planted::LongLease), _) | (None, 9) => Self::LongOutage,
             (None, 7) if seed % 20 == 7 => Self::Reversion,
             (None, 5) if seed % 20 == 15 => Self::Years,
+            (None, 5) => Self::Keys,
             (None, 3 | 8) => Self::SlowHardware,
             (None, 1 | 6) => Self::Volumes,
             (Some(planted), _) if planted.concerns_volumes() => Self::Volumes,
@@ -98,6 +102,7 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
     let scenario = Scenario::of(seed, planted);
     let workload = match scenario {
         Scenario::Volumes | Scenario::Reversion => Workload::Volumes,
+        Scenario::Keys => Workload::Keys,
         _ if has_frameworks => Workload::Frameworks,
         _ => Workload::Apps,
     };
@@ -109,6 +114,7 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
             return run.revert_disk(&storage, fork_rng()).map(|()| run.outcome());
         }
         (_, Some(storage)) => run.operate_volumes(&storage, fork_rng())?,
+        (Scenario::Keys, _) => run.rotate_keys(fork_rng())?,
         (Scenario::Years, _) => run.pass_years(fork_rng())?,
         (Scenario::SlowHardware, _) => run.slow_down(fork_rng())?,
         _ => {
@@ -155,6 +161,9 @@ impl Run {
             faults.plan_storage(rng, self.world.now..end);
         }
         while self.world.now < end {
+            if scenario == Scenario::Keys {
+                keys::request(&self.world);
+            }
             for (voter, candidate) in self.world.voted() {
                 faults.voted(self.world.now, voter, candidate);
             }

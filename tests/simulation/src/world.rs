@@ -21,9 +21,10 @@ use bramble_core::model::{
 };
 use bramble_master::consensus::Members;
 use bramble_master::consensus::simulated::FakeDisk;
+use bramble_master::membership::bootstrap::BootstrapKeys;
 use bramble_master::propose::Propose;
 use bramble_master::raft_members::Membership;
-use bramble_net::NodeKey;
+use bramble_net::{ClusterCa, JoinToken, NodeKey};
 use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -54,6 +55,8 @@ pub enum Workload {
     Frameworks,
     /// Apps with volumes, a job and keys.
     Volumes,
+    /// Apps and secrets, in a cluster with a CA.
+    Keys,
 }
 
 /// A node of the simulation, up or down.
@@ -105,6 +108,7 @@ fn record(node_index: NodeIndex, has_volumes: bool) -> Agent {
         reachable: true,
         reach: <_>::default(),
         tunnel: None,
+        registry_logins: Vec::new(),
         storage: has_volumes.then(StorageSupport::default),
         level: bramble_core::level::LEVEL,
     }
@@ -121,7 +125,7 @@ fn node(node_index: NodeIndex) -> model::Node {
 }
 
 /// Returns the commands that bootstrap the cluster and admit its nodes.
-fn bootstrap_commands() -> Vec<Command> {
+fn bootstrap_commands(keys: Option<&BootstrapKeys>) -> Vec<Command> {
     let cluster = Cluster {
         id: "simulation".into(),
         ca_certificate: Vec::new(),
@@ -132,6 +136,7 @@ fn bootstrap_commands() -> Vec<Command> {
         previous: Vec::new(),
         rotation_due: false,
     };
+    let cluster = keys.map_or(cluster, |keys| keys.cluster("simulation"));
     let raise = Command::RaiseLevel { level: LEVEL };
     let mut commands = vec![Command::Bootstrap { cluster, bootstrap_node: node(0) }, raise];
     commands.extend((1..NODES).map(|node_index| Command::AdmitNode { node: node(node_index) }));
@@ -154,6 +159,10 @@ impl World {
         let schedulers = Schedulers::default();
         let ids: Vec<NodeId> = (0..NODES).map(node_id).collect();
         let key = NodeKey::generate().expect("a key");
+        let cluster_keys = (workload == Workload::Keys).then(|| {
+            let ca = ClusterCa::generate("simulation").expect("a CA");
+            BootstrapKeys { token: JoinToken::generate(ca.certificate()).expect("a token"), ca }
+        });
         let reads = Reads::default();
         let disks: Vec<DiskSpeed> = (0..NODES).map(|_| DiskSpeed::fast()).collect();
         let votes_unsynced = planted == Some(Planted::UnsyncedVote);
@@ -164,6 +173,7 @@ impl World {
             dir: dir.join(format!("master-{node_index}")),
             disk: Arc::new(FakeDisk::new(disks[node_index].sync_time(), votes_unsynced)),
             key: key.clone(),
+            cluster_keys: cluster_keys.clone(),
             schedulers: has_frameworks.then(|| schedulers.clone()),
             reads: reads.clone(),
             storage: storage.clone(),
@@ -178,7 +188,13 @@ impl World {
         });
         let mut world = Self {
             now: Duration::ZERO,
-            client: Client::new(net.clone(), NODES, MASTERS, client, bootstrap_commands()),
+            client: Client::new(
+                net.clone(),
+                NODES,
+                MASTERS,
+                client,
+                bootstrap_commands(cluster_keys.as_ref()),
+            ),
             net,
             nodes: nodes.collect(),
             masters: masters.collect(),
@@ -401,7 +417,14 @@ impl World {
                 let master = self.masters[node_index].clone();
                 let bootstraps = node_index == 0 && self.nodes[node_index].incarnation == 0;
                 let ids = self.ids.clone();
-                runtime.spawn(master.run(net, node_index, ids, masters, bootstraps, planted));
+                runtime.spawn(master.run(
+                    net,
+                    node_index,
+                    ids,
+                    self.masters.clone(),
+                    bootstraps,
+                    planted,
+                ));
             }
             Some(agent) => {
                 let agent = self.agents[agent].clone();

@@ -57,6 +57,11 @@ def empty_cluster(page: Page) -> None:
     button(page, "Rotate token…").click()
     confirm(page, "New nodes need the new token")
     expect(page.locator("dialog pre").first).not_to_have_text(token)
+    button(page, "Restricted agent").click()
+    dialog = page.locator("dialog#agent-token")
+    button(dialog, "Create token").click()
+    expect(dialog.locator("output")).not_to_be_empty()
+    button(dialog, "Close").click()
     button(page, "Close").click()
 
 

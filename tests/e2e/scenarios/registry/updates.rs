@@ -121,3 +121,28 @@ fn a_new_image_never_starts_without_its_volume_and_a_rollback_keeps_that() {
     error_of(here("-p shop up -d"));
     node.api("GET", "/v2/apps/shop/db", None).expect(404);
 }
+
+#[e2e(full, seconds = 30)]
+fn the_role_deploy_pulls_updates_and_rolls_back() {
+    let (node, registry, _) = deployed("");
+    node.succeeds(&["user", "create", "ann", "admin", "--no-password"]);
+    node.succeeds(&["user", "create", "ci", "deploy:/shop", "--no-password"]);
+    let token = node.api("PUT", "/v1/bramble/users/ci/tokens/ci", Some("{}")).expect(201);
+    let image = registry.image("other:1");
+    push(&node, &speaker("three"), &image, &[]);
+    let file = format!("services: {{web: {{image: '{image}', init: true}}}}");
+    let file = project(&node, &[("compose.yaml", &file)]).join("compose.yaml");
+    for (words, message) in [
+        (&["update", "shop"][..], "two"),
+        (&["rollback", "shop/web", "--wait"], "one"),
+        (&["deploy", file.to_str().unwrap(), "--wait"], "three"),
+    ] {
+        let mut command = node.command(words);
+        command
+            .env("BRAMBLE_URL", "http://127.0.0.1:8080")
+            .env("BRAMBLE_TOKEN", token.json()["token"].as_str().unwrap());
+        succeed(command);
+        says(&node, "shop/web", message);
+    }
+    assert!(node.succeeds(&["events", "--user", "ci"]).contains("deployed"));
+}
