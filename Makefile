@@ -86,6 +86,7 @@ bench: release ## Measure speed and memory
 	@cross/prerequisites.sh bench
 	@# The benchmarks have no network access, so they cannot install the browser's driver themselves.
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *services* ]] || tests/e2e/conformance/install.sh page target/conformance
+	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *access* ]] || $(ROOT) tests/acceptance/previous.sh >/dev/null
 	@# Nomad is optional, and conda-forge does not have it for every CPU.
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *nomad* ]] || ! command -v micromamba >/dev/null || \
 		tests/e2e/conformance/install.sh nomad target/conformance || echo "Nomad could not be installed."

@@ -1,12 +1,15 @@
 """Recovery from a stale ruleset and from a new home address, and `docker ps` with 1,000 tasks."""
 
+import contextlib
+import json
 import os
 import pathlib
 import statistics
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
+import access
 import scale
 from docker import INSTALLED, Rows
 from image import busybox_image
@@ -21,7 +24,7 @@ table ip nat { chain out { type nat hook postrouting priority 100; oifname eth0 
 
 def measure(binary: str, root: str, rows: Rows, quick: bool, generator: str) -> None:
     rounds = 2 if quick else 7
-    for part in (stale_ruleset, home_address):
+    for part in (stale_ruleset, home_address, restricted_vps):
         rows.append(part(binary, f"{root}/{part.__name__}", rounds))
     if DOCKER.exists():
         rows.append(docker_ps(binary, f"{root}/ps", 3 * rounds, generator))
@@ -81,13 +84,36 @@ def move_behind(router: Host, hosts: list[Host]) -> None:
         host.inside("ip", "route", "add", "default", "via", "192.168.7.254")
 
 
-def home_address(binary: str, root: str, rounds: int) -> tuple[str, str, str]:
-    """The leader is at home. A write through the VPS and its status show that it has reconnected."""
-    lab, router = Lab(binary, root, masters=3, agents=0), None
-    vps, *home = lab.hosts
+@contextlib.contextmanager
+def home_router(lab: Lab, root: str, home: list[Host]) -> Iterator[Host]:
+    """Moves hosts behind NAT, and closes the lab at the end."""
+    router = None
     try:
         router = Host(None, root, 50, None, None)
         move_behind(router, home)
+        yield router
+    finally:
+        # The lab can unplug only the hosts whose links are in this namespace.
+        for host in home if router else []:
+            subprocess.run(
+                [*router.enter(), "ip", "link", "set", f"p{host.number}", "netns", str(os.getpid())],
+                check=False,
+            )
+        if router:
+            router.power_off()
+        lab.close()
+
+
+def change_address(router: Host, number: int) -> None:
+    router.inside("ip", "address", "flush", "dev", "eth0")
+    router.inside("ip", "address", "add", f"{NETWORK}.{51 + number}/24", "dev", "eth0")
+
+
+def home_address(binary: str, root: str, rounds: int) -> tuple[str, str, str]:
+    """The leader is at home. A write through the VPS and its status show that it has reconnected."""
+    lab = Lab(binary, root, masters=3, agents=0)
+    vps, *home = lab.hosts
+    with home_router(lab, root, home) as router:
         lab.start(vps)
         token = lab.wait("a token", lambda: vps.verb_output("token"))
         for host in home:
@@ -109,20 +135,41 @@ def home_address(binary: str, root: str, rounds: int) -> tuple[str, str, str]:
                 # Untimed: allows one election before the next attempt.
                 time.sleep(2)
             lab.wait("all agents", is_connected)
-            router.inside("ip", "address", "flush", "dev", "eth0")
-            router.inside("ip", "address", "add", f"{NETWORK}.{51 + number}/24", "dev", "eth0")
+            change_address(router, number)
             times.append(seconds_until(lab, "the VPS", is_connected))
         return row("home address changed, until the VPS has reconnected", times, "<= 15 s")
-    finally:
-        # The lab can unplug only the hosts whose links are in this namespace.
-        for host in home if router else []:
-            subprocess.run(
-                [*router.enter(), "ip", "link", "set", f"p{host.number}", "netns", str(os.getpid())],
-                check=False,
-            )
-        if router:
-            router.power_off()
-        lab.close()
+
+
+def restricted_vps(binary: str, root: str, rounds: int) -> tuple[str, str, str]:
+    """All masters are at home. A newly published port responds only over a new session and tunnel."""
+    lab = Lab(binary, root, masters=3, agents=1)
+    bench, (master, *others, vps) = Bench(lab, root, [], False), lab.hosts
+    with home_router(lab, root, lab.masters) as router:
+        lab.start(master)
+        token = lab.wait("a token", lambda: master.verb_output("token"))
+        for host in others:
+            lab.start(host, "--token", token)
+        lab.wait("three voters", lambda: lab.voters() == len(lab.masters))
+        busybox_image(f"{root}/image.tar")
+        bench.command("load", f"{root}/image.tar")
+        pathlib.Path(root, "web.json").write_text(json.dumps(access.WEB))
+        bench.command("secret", "put", "a", f"{root}/web.json")
+        bench.command("deploy", f"{root}/web.json", "--wait")
+        lab.start(vps, "--token", master.verb_output("token", "create", "--address", vps.address))
+        lab.wait("the VPS", lambda: master.verb_output("node", "set", vps.name, "--publish", "1"))
+
+        def publish() -> bool:
+            bench.command("node", "set", vps.name, "--publish", str(access.PORT))
+            return lab.wait("all tasks", lambda: all(access.is_serving(vps) for _ in range(10)))
+
+        publish()
+        times = []
+        for number in range(rounds):
+            bench.command("node", "set", vps.name, "--publish", "1")
+            lab.wait("a closed port", lambda: not access.is_serving(vps))
+            change_address(router, number)
+            times.append(seconds_until(lab, "the VPS", publish))
+        return row("home address changed, until a restricted VPS serves a new port", times, "<= 15 s")
 
 
 def docker_ps(binary: str, root: str, rounds: int, generator: str) -> tuple[str, str, str]:

@@ -110,12 +110,12 @@ def lose_node_of(lab: Lab, app: str) -> float:
     return seconds
 
 
-def median_seconds(work: Callable[[], object]) -> float:
+def median_seconds(work: Callable[[], object], samples: int = SAMPLES) -> float:
     def timed() -> float:
         began = time.monotonic()
         work()
         return time.monotonic() - began
-    return statistics.median(timed() for _ in range(SAMPLES))
+    return statistics.median(timed() for _ in range(samples))
 
 
 def repeat(work: Callable[[], object], seconds: float) -> None:

@@ -3,7 +3,7 @@
 
 usage: run.py BINARY [--quick] [--idle SECONDS] [--generator PATH]
               [--only one|many|gateway|services|jobs|frameworks|scaling|network|volumes|backup|kv|slow|
-                      node-loss|unattended|idle-writes|nomad|
+                      node-loss|unattended|idle-writes|access|nomad|
                       docker|docker-compose|coexistence|scale|scale-10000]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
@@ -13,6 +13,7 @@ wireguard-go (`network`), replicated volumes beside rsync (`volumes`), and the k
 (`kv`). `backup` compares with restic, and needs 35 GB. `slow` puts three masters on emulated SD cards.
 `scale` and `scale-10000`, with simulated agents, run only on request.
 `unattended` measures growth, the journal and old logs. `idle-writes` takes two hours, and runs on request.
+`access` rotates keys under load, and compares the API and the overlay with the previous release.
 `nomad` compares one node with HashiCorp Nomad, if Nomad is installed, and `docker` a cold deploy with
 Docker. `docker-compose` compares `compose up`, and measures service addresses.
 `coexistence` measures self-repair, a VPS in front of home nodes, and `docker ps`.
@@ -39,6 +40,7 @@ from collections.abc import Callable
 
 # Keep bytecode out of the source tree.
 sys.dont_write_bytecode = True
+import access  # noqa: E402
 import backup  # noqa: E402
 import cluster  # noqa: E402
 import coexistence  # noqa: E402
@@ -71,7 +73,7 @@ parser.add_argument("binary")
 parser.add_argument("--quick", action="store_true")
 parser.add_argument("--only",
                     choices=["one", "many", "gateway", "services", "jobs", "scaling", "network", "volumes",
-                             "node-loss", "unattended", "idle-writes",
+                             "node-loss", "unattended", "idle-writes", "access",
                              "backup", "frameworks", "kv", "slow", "nomad", "docker", "docker-compose",
                              "coexistence", "scale", "scale-10000"])
 parser.add_argument("--generator", default="target/release/bramble-load", type=os.path.abspath)
@@ -272,6 +274,7 @@ def benchmarks() -> list[tuple[str, Benchmark]]:
         ("node-loss", node_loss.measure),
         ("unattended", unattended.measure),
         ("idle-writes", unattended.measure_idle),
+        ("access", access.measure),
         ("kv", kv.measure),
         ("slow", slow.measure),
         ("nomad", nomad.measure),
