@@ -245,13 +245,13 @@ impl Consensus {
         self.leadership.borrow().is_leader
     }
 
-    /// Steps down as the leader. A single voter is re-elected in a later term.
+    /// Steps down as the leader. A single voter is re-elected in a later term, unless it abstains.
     ///
     /// # Errors
     /// This master is not the leader, or Raft did not step down.
     pub async fn step_down(&self) -> Result<(), StepDownError> {
         let raft = self.raft().map_err(|_| StepDownError::NotLeader)?;
-        step_down::step_down(&raft, self.id).await
+        step_down::step_down(&raft, self.id, !self.election.abstains()).await
     }
 
     /// Subscribes to leadership changes.

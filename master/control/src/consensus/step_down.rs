@@ -26,12 +26,16 @@ pub enum StepDownError {
 }
 
 /// Turns the leader into a follower in a higher term. A single voter is re-elected in the term
-/// after that.
+/// after that, if it `may_campaign`.
 ///
 /// A leader steps down when it sees a higher term. This passes openraft a heartbeat from a leader
 /// that does not exist. That leader gets the lowest id that no member uses, so that real candidates of
 /// the term take precedence.
-pub(super) async fn step_down(raft: &Raft, id: RaftId) -> Result<(), StepDownError> {
+pub(super) async fn step_down(
+    raft: &Raft,
+    id: RaftId,
+    may_campaign: bool,
+) -> Result<(), StepDownError> {
     let current = raft.metrics().borrow().clone();
     if current.state != ServerState::Leader {
         return Err(StepDownError::NotLeader);
@@ -49,7 +53,7 @@ pub(super) async fn step_down(raft: &Raft, id: RaftId) -> Result<(), StepDownErr
         _ => return Err(StepDownError::StillLeader),
     }
     let mut voters = current.membership_config.voter_ids();
-    if voters.all(|voter| voter == id) {
+    if may_campaign && voters.all(|voter| voter == id) {
         // There is no other voter, so there is no need to wait for the election timeout.
         raft.trigger().elect().await.map_err(|e| StepDownError::Stopped(Box::new(e)))?;
     }

@@ -197,3 +197,18 @@ async fn an_oversized_command_does_not_affect_later_commands() {
     assert_eq!(names(&store), ["a"]);
     voter.shutdown().await;
 }
+
+/// A removed master steps down whenever it leads, so a re-election would never end.
+#[tokio::test]
+async fn a_voter_that_abstains_stays_down() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (voter, _) = single(config(dir.path(), 1)).await;
+    let term = voter.leadership().borrow().term;
+    voter.abstain(true);
+    voter.step_down().await.expect("steps down");
+    // Raft handles requests in order, so this follows any request for an election.
+    let raft = voter.raft().expect("raft runs");
+    let vote = raft.with_raft_state(|state| *state.vote_ref()).await.expect("raft runs");
+    assert_eq!(vote.leader_id.term, term + 1);
+    voter.shutdown().await;
+}
