@@ -117,3 +117,18 @@ fn an_agent_follows_a_restored_master_and_refuses_the_lost_one() {
 fn an_agent_of_the_previous_release_follows_a_restored_master() {
     restore_elsewhere(Some(Release::Previous));
 }
+
+#[e2e(full, slots = 2)]
+fn an_agent_of_the_previous_release_is_listed_if_it_has_just_lost_power() {
+    let mut cluster = Cluster::of(hosts(1, 1), 1);
+    cluster.lab.node_mut(1).set_program(&Release::Previous.binary());
+    cluster.start_some(2);
+    cluster.lab.power_off(1);
+    let report = cluster.lab.node(0).succeeds(&["key", "rotate"]);
+    assert!(report.contains("  agent1\n"), "{report}");
+    cluster.lab.power_on(1);
+    let (master, agent) = (cluster.lab.node(0), cluster.lab.node(1));
+    eventually("its new certificate", || {
+        (outdated(master).is_empty() && cluster_ca(agent) == cluster_ca(master)).then_some(())
+    });
+}

@@ -5,20 +5,23 @@ use super::certificates::CertificateSet;
 use super::changes::ClusterFacts;
 use super::volumes::SentVolumes;
 use super::{DispatchError, Dispatcher, gateways, holders};
+use crate::streams::OpenStream;
 use bramble_core::level;
 use bramble_core::model::NodeSettings;
 use bramble_core::model::{AgentId, NodeId, State, TaskId, VolumeId};
 use bramble_net::{FrameError, write_chunked};
-use bramble_protocol::message::{CertificateUpdate, NodeObservation, ToAgent};
+use bramble_protocol::message::{CertificateUpdate, NodeObservation, StreamRequest, ToAgent};
+use bramble_protocol::usage::UsageReport;
 use bytes::Bytes;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of volumes per removal request. The rest follow once these are removed.
 const VOLUMES_PER_REQUEST_MAX: usize = 1000;
 /// Delay before a failed certificate renewal is retried.
@@ -131,6 +134,14 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
         write_chunked(&mut self.stream, message).await
     }
 
+    async fn responds(&mut self) -> bool {
+        let response = async {
+            let opened = self.dispatcher.open(self.agent_id, StreamRequest::Measure).await;
+            opened.ok()?.read_response::<UsageReport>().await.ok()
+        };
+        matches!(timeout(RESPONSE_TIMEOUT, response).await, Ok(Some(_)))
+    }
+
     /// Returns when to try again, if the agent's certificate could not be renewed.
     async fn send_facts(&mut self) -> Result<Option<Instant>, DispatchError> {
         let (dispatcher, agent_id) = (self.dispatcher, self.agent_id);
@@ -162,14 +173,18 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
         }
         match dispatcher.certify(agent_id) {
             Ok((certificate, ca)) => {
-                self.issuer.clone_from(&ca);
                 let confirm = dispatcher
                     .store
                     .read(|state| state.agent_supports(agent_id, level::KEY_ROTATION));
                 self.send(&ToAgent::Identity { certificate, ca: ca.clone(), confirm }).await?;
+                // An earlier version does not confirm, so a later response has to show that it is alive.
                 if !confirm {
-                    dispatcher.confirm_ca(agent_id, ca).await?;
+                    if !self.responds().await {
+                        return Ok(Some(Instant::now() + RENEWAL_RETRY));
+                    }
+                    dispatcher.confirm_ca(agent_id, ca.clone()).await?;
                 }
+                self.issuer = ca;
                 Ok(None)
             }
             // This master does not have the CA key yet.
