@@ -8,6 +8,7 @@ mod restricted_agent;
 mod system;
 
 pub(crate) use restricted_agent::RestrictedAgent;
+pub(crate) use system::check_image_origin;
 
 use super::access::Peer;
 use super::call::RequestContext;
@@ -151,6 +152,11 @@ fn decide(requirement: Requirement, target: &RouteMatch, rights: &Permissions) -
 /// # Errors
 /// The user lacks the permission for an affected resource.
 pub(super) fn permit(call: &RequestContext, command: &Command) -> Result<(), ApiError> {
+    permit_user(call, command)?;
+    call.shared.api.store.read(|state| system::check_images(state, command))
+}
+
+fn permit_user(call: &RequestContext, command: &Command) -> Result<(), ApiError> {
     let Some(login) = call.principal.user() else { return Ok(()) };
     if let Command::ChangeUser { name, change } = command {
         let self_service = match change {
@@ -226,14 +232,16 @@ fn chosen_code<'a>(state: &'a State, command: &'a Command) -> Vec<&'a App> {
     }
 }
 
+/// Whether the client is a user without the role `admin` for the whole cluster.
+pub(super) fn is_below_admin(call: &RequestContext) -> bool {
+    call.principal
+        .user()
+        .is_some_and(|login| require_role(login, Role::Admin, CLUSTER_SCOPE).is_err())
+}
+
 /// Returns the image names that the client may neither load nor remove.
 pub(super) fn reserved_images(call: &RequestContext) -> BTreeSet<String> {
-    match call.principal.user() {
-        Some(login) if require_role(login, Role::Admin, CLUSTER_SCOPE).is_err() => {
-            call.shared.api.store.read(system::images)
-        }
-        _ => BTreeSet::new(),
-    }
+    if is_below_admin(call) { call.shared.api.store.read(system::images) } else { BTreeSet::new() }
 }
 
 fn definition_of<'a>(state: &'a State, change: &'a AppChange) -> Option<&'a App> {
@@ -374,14 +382,16 @@ fn require_role(login: &Login, role: Role, path: &str) -> Result<(), ApiError> {
 }
 
 fn permission_denied(login: &Login, role: Role, path: &str) -> ApiError {
-    let needed = match role {
-        Role::View => "view",
-        Role::Deploy | Role::Operate => "operate",
-        Role::Admin => "admin",
-    };
     // Jobs and frameworks belong to no group, so only a role for the whole cluster covers them.
     let id = AppId::new(path);
     let scope = if id.owner().is_app() { path } else { CLUSTER_SCOPE };
+    let is_deployer = login.permissions.values().max() == Some(&Role::Deploy);
+    let needed = match role {
+        Role::View => "view",
+        Role::Deploy | Role::Operate if is_deployer && scope != CLUSTER_SCOPE => "deploy",
+        Role::Deploy | Role::Operate => "operate",
+        Role::Admin => "admin",
+    };
     ApiError::PermissionDenied { user: login.name.clone(), needed, place: scope.to_string() }
 }
 
@@ -464,7 +474,7 @@ fn affected_paths(confinement: &Confinement<'_>, command: &Command) -> Vec<Strin
         Command::CancelDeployment { id }
         | Command::Promote { id }
         | Command::RollBack { id, .. } => deployment_paths(id),
-        Command::NameImages { images } => images
+        Command::NameImages { images, .. } => images
             .keys()
             .map(|name| format!("/{}", project_of_image(name).unwrap_or_default()))
             .collect(),

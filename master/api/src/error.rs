@@ -184,6 +184,11 @@ pub(crate) enum ApiError {
     )]
     NotGranted { reasons: String, group: String, grants: String },
     #[error(
+        "the image {name} would get the cluster's own secrets, but a user who is not an administrator \
+         has loaded it. Load it yourself, or run `bramble image rm {name}` to have it pulled"
+    )]
+    UntrustedImage { name: String },
+    #[error(
         "changing network-range restarts all tasks on networks ({tasks} at present). To change it \
          anyway, use --force (force=true)"
     )]
@@ -307,6 +312,7 @@ impl ApiError {
             E::PermissionDenied { .. }
             | E::NetworkDenied { .. }
             | E::NotGranted { .. }
+            | E::UntrustedImage { .. }
             | E::Forbidden(_)
             | E::NodeOnly
             | E::SocketOnly

@@ -199,7 +199,7 @@ fn an_open_api_does_not_let_anonymous_clients_become_administrators() {
 }
 
 #[e2e]
-fn an_operator_cannot_load_the_image_of_backups() {
+fn an_operator_cannot_choose_the_image_of_a_system_workload() {
     let node = Node::builder().start();
     node.succeeds(&["user", "create", "joe", "operate", "--no-password"]);
     let token = node.succeeds(&["user", "token", "joe", "laptop"]);
@@ -217,4 +217,17 @@ fn an_operator_cannot_load_the_image_of_backups() {
         assert_eq!(output.status.success(), is_allowed, "{output:?}");
     }
     assert!(!node.succeeds(&["image", "ls"]).contains("restic"));
+
+    let hook = r#"{"instances": 0, "container": {"docker": {"image": "other"}},
+        "env": {"KEY": {"secret": "s"}}, "secrets": {"s": {"source": "acme-dns"}}}"#;
+    let schedule = r#"{"repository": "rest:http://nas/", "image": "other", "passphrase": "a long passphrase",
+        "environment": {"RESTIC_PASSWORD": "thorny"}}"#;
+    for (method, path, body) in
+        [("PUT", "/v2/apps/hook", hook), ("PATCH", "/v1/bramble/backups/schedule", schedule)]
+    {
+        let refusal = node.api(method, path, Some(body)).expect(403).json().to_string();
+        assert!(refusal.contains("not an administrator has loaded it"), "{refusal}");
+    }
+    node.load(&bramble_tests::BusyboxImage::new("other", &["true"]));
+    node.api("PUT", "/v2/apps/hook", Some(hook)).expect(201);
 }

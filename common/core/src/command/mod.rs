@@ -184,7 +184,12 @@ pub enum Command {
     /// Raise the feature level once every master supports it. See [`crate::level`].
     RaiseLevel { level: u32 },
     /// Bind the names of loaded images to their digests. An empty set unbinds the name.
-    NameImages { images: BTreeMap<String, BTreeSet<String>> },
+    NameImages {
+        images: BTreeMap<String, BTreeSet<String>>,
+        /// Requires [`crate::level::DEPLOY_ROLE`].
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        by_operator: bool,
+    },
     /// Records the digests that tags have at their registries, by qualified name. Requires
     /// [`crate::level::DOCKER_LIFECYCLE`].
     RecordTags { digests: BTreeMap<String, String> },

@@ -15,6 +15,9 @@ pub struct ImageName {
     /// One digest per platform.
     pub digests: BTreeSet<String>,
     pub since: Time,
+    /// Whether a user who is not an administrator has loaded it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_operator: bool,
 }
 
 /// How long an updated image may take to become healthy before it is rolled back, in milliseconds.

@@ -7,14 +7,21 @@ use crate::model::{App, AppId, AppRecord, IMAGE_NAMES_MAX, ImageName, ImageUpdat
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(super) fn name(state: &mut State, images: &BTreeMap<String, BTreeSet<String>>) -> Vec<Event> {
+pub(super) fn name(
+    state: &mut State,
+    images: &BTreeMap<String, BTreeSet<String>>,
+    by_operator: bool,
+) -> Vec<Event> {
     for (name, digests) in images {
         state.pulled_tags.remove(name);
-        let is_same = state.image_names.get(name).is_some_and(|image| image.digests == *digests);
-        if digests.is_empty() {
-            drop(state.image_names.remove(name))
-        } else if !is_same || !state.supports(level::DOCKER_LIFECYCLE) {
-            insert(&mut state.image_names, name, digests.clone(), state.now);
+        let same = state.image_names.remove(name).filter(|image| image.digests == *digests);
+        let by_operator = by_operator && same.as_ref().is_none_or(|image| image.by_operator);
+        let unchanged = same.filter(|_| state.supports(level::DOCKER_LIFECYCLE));
+        let since = unchanged.map_or(state.now, |image| image.since);
+        if !digests.is_empty() {
+            state
+                .image_names
+                .insert(name.clone(), ImageName { digests: digests.clone(), since, by_operator });
         }
     }
     evict(&mut state.image_names);
@@ -23,7 +30,9 @@ pub(super) fn name(state: &mut State, images: &BTreeMap<String, BTreeSet<String>
 
 pub(super) fn record_tags(state: &mut State, digests: &BTreeMap<String, String>) -> Vec<Event> {
     for (name, digest) in digests {
-        insert(&mut state.pulled_tags, name, [digest.clone()].into(), state.now);
+        let image =
+            ImageName { digests: [digest.clone()].into(), since: state.now, by_operator: false };
+        state.pulled_tags.insert(name.clone(), image);
     }
     evict(&mut state.pulled_tags);
     Vec::new()
@@ -36,15 +45,6 @@ pub(super) fn record_updates(state: &mut State, id: &AppId, new: &ImageUpdates) 
         updates.error.clone_from(&new.error);
     }
     Vec::new()
-}
-
-fn insert(
-    names: &mut BTreeMap<String, ImageName>,
-    name: &str,
-    digests: BTreeSet<String>,
-    since: Time,
-) {
-    names.insert(name.into(), ImageName { digests, since });
 }
 
 fn evict(names: &mut BTreeMap<String, ImageName>) {

@@ -181,7 +181,9 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::EndRebalance { task_ids } => Ok(drain::cancel_rebalance(state, task_ids)),
         Command::AddStable { app_id, ids } => instances::add_stable(state, app_id, ids),
         Command::RaiseLevel { level } => compat::raise_level(state, *level),
-        Command::NameImages { images } => Ok(images::name(state, images)),
+        Command::NameImages { images, by_operator } => {
+            Ok(images::name(state, images, *by_operator))
+        }
         Command::RecordUpdates { app_id, updates } => {
             Ok(images::record_updates(state, app_id, updates))
         }

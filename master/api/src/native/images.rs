@@ -4,7 +4,7 @@
 //! chunk is read, so the slowest agent limits the speed.
 
 use super::{open, query_agent, stream_permit};
-use crate::authorization::reserved_images;
+use crate::authorization::{is_below_admin, reserved_images};
 use crate::call::{RequestContext, Shared};
 use crate::change;
 use crate::error::ApiError;
@@ -122,12 +122,18 @@ pub(crate) async fn load(
     for (agent_id, error) in &unreachable {
         tracing::info!(%agent_id, %error, "skipping unavailable agent for image load");
     }
-    start_upload(call, opened, archive, Some(call.shared.clone()))
+    let names = NameRecorder { shared: call.shared.clone(), by_operator: is_below_admin(call) };
+    start_upload(call, opened, archive, Some(names))
+}
+
+struct NameRecorder {
+    shared: Arc<Shared>,
+    by_operator: bool,
 }
 
 /// Records in the cluster state which digests the loaded names refer to from now on.
-async fn record_names(shared: &Shared, images: &[ImageView]) {
-    let api = &shared.api;
+async fn record_names(recorder: &NameRecorder, images: &[ImageView]) {
+    let api = &recorder.shared.api;
     if images.is_empty() || !api.store.read(|state| state.supports(level::IMAGE_NAMES)) {
         return;
     }
@@ -136,10 +142,10 @@ async fn record_names(shared: &Shared, images: &[ImageView]) {
         names.entry(image.reference.clone()).or_default().insert(image.digest.clone());
     }
     let Ok(master) = api.master() else { return };
-    if let Err(error) =
-        change::with_propose_timeout(master.propose.propose(Command::NameImages { images: names }))
-            .await
-    {
+    let by_operator =
+        recorder.by_operator && api.store.read(|state| state.supports(level::DEPLOY_ROLE));
+    let command = Command::NameImages { images: names, by_operator };
+    if let Err(error) = change::with_propose_timeout(master.propose.propose(command)).await {
         tracing::warn!(%error, "failed to record image names, unreachable agents may keep using an older image");
     }
 }
@@ -223,7 +229,7 @@ async fn remove_all(
     }
     if !images.is_empty() && call.api().store.read(|state| state.supports(level::IMAGE_NAMES)) {
         let names = images.keys().map(|name| (name.clone(), BTreeSet::new())).collect();
-        change::commit(call, Command::NameImages { images: names }).await?;
+        change::commit(call, Command::NameImages { images: names, by_operator: false }).await?;
     }
     Ok(images)
 }
@@ -248,7 +254,7 @@ fn start_upload(
     call: &RequestContext,
     agents: Vec<(AgentId, AgentStream)>,
     archive: Body,
-    names: Option<Arc<Shared>>,
+    names: Option<NameRecorder>,
 ) -> Result<Reply, ApiError> {
     let permit = stream_permit(&call.shared)?;
     let (mut upload, mut receivers) = (Upload::default(), Vec::new());
@@ -264,7 +270,7 @@ fn start_upload(
             () = stop.cancelled() => {}
             // The client has disconnected, so the rest of the archive will not arrive.
             () = lines.closed() => {}
-            () = relay(archive, upload, receivers, &lines, names.as_deref()) => {}
+            () = relay(archive, upload, receivers, &lines, names.as_ref()) => {}
         }
     });
     let body = futures_util::stream::unfold(output, |mut output| async {
@@ -306,7 +312,7 @@ async fn relay(
     mut upload: Upload,
     receivers: Vec<(AgentId, quinn::RecvStream)>,
     lines: &mpsc::Sender<LoadLine>,
-    names: Option<&Shared>,
+    names: Option<&NameRecorder>,
 ) {
     let progress = Progress::new(receivers.len(), lines);
     let results =
@@ -332,8 +338,8 @@ async fn relay(
     if matches!(last, LoadLine::Failed(_) | LoadLine::Lost(_)) {
         body::discard(archive).await;
     }
-    if let (LoadLine::Done(images), Some(shared)) = (&last, names) {
-        record_names(shared, images).await;
+    if let (LoadLine::Done(images), Some(recorder)) = (&last, names) {
+        record_names(recorder, images).await;
     }
     let _ = lines.send(last).await;
 }

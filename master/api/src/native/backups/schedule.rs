@@ -131,6 +131,7 @@ pub(crate) async fn change_schedule(
     let settings = store.read(|state| {
         let settings = patched(state, &patch, date)?;
         check_secrets(call, state, &settings, &secrets)?;
+        crate::authorization::check_image_origin(state, &settings.repository.image)?;
         Ok::<_, ApiError>(Box::new(settings))
     })?;
     store_secrets(call, secrets).await?;
