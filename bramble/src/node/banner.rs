@@ -16,6 +16,12 @@ pub fn up(
     http: SocketAddr,
     master: Option<&Master>,
 ) -> String {
+    if super::restricted::is_restricted(config) {
+        return format!(
+            "bramble restricted agent {} is up; check it with `bramble node ls` on another node\n",
+            config.name
+        );
+    }
     if role == NodeRole::Agent {
         return agent(config, http);
     }

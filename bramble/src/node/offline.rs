@@ -82,6 +82,10 @@ pub async fn restore(config: NodeConfig, options: RestoreArgs, as_json: bool) ->
         "{} is now the only master of cluster {}, as of {created_at}: {} apps, {} secrets\n",
         restored.name, restored.cluster_id, restored.apps, restored.secrets
     );
+    text.push_str(
+        "nodes, users and tokens that were removed since then have access again. Remove them again, \
+         and repeat any `bramble node rm --lost`\n",
+    );
     if !restored.agents.is_empty() {
         text.push_str(&agents_notice(&restored.agents));
     }
@@ -221,7 +225,8 @@ fn agents_notice(agents: &[String]) -> String {
     format!(
         "agents that can reconnect automatically: {}\nif the keys were rotated after the backup was taken \
          (by key rotate, node rm, recover or another restore), run `bramble reset-identity --yes` \
-         on each agent and rejoin it with the token from `bramble token`\n",
+         on each agent and rejoin it with the token from `bramble token`. Never give that token to a \
+         restricted agent: remove it, and use `bramble token create`\n",
         agents.join(", ")
     )
 }

@@ -31,7 +31,8 @@ pub enum ClientError {
     },
     #[error(
         "cannot connect to bramble at {target}, or at any other known address of its cluster \
-         ({others} tried). If the addresses have changed, use --url https://ADDRESS:8080"
+         ({others} tried). If the addresses have changed, use --url https://ADDRESS:8080. If the \
+         cluster's CA was replaced, log in again"
     )]
     ClusterUnreachable {
         target: String,
@@ -40,8 +41,8 @@ pub enum ClientError {
         source: std::io::Error,
     },
     #[error(
-        "not logged in: {address} is not a node of a cluster that you are logged in to. Run \
-         `bramble login https://{address}`"
+        "not logged in: {address} is not a node of a cluster that you are logged in to, or that \
+         cluster's CA was replaced. Run `bramble login https://{address}`"
     )]
     UnknownNode { address: String },
     #[error(

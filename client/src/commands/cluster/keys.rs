@@ -32,7 +32,8 @@ pub async fn rotate(client: &Client, global: &GlobalArgs, lost: Option<String>) 
 fn render(report: &RotatedKeys, is_lost: bool) -> String {
     let mut text = format!("rotated the CA, the data key and the join token\n{TOKEN_ADVICE}");
     text.push_str(
-        "Create a new backup. After a restore of an earlier one, all agents must join again\n",
+        "Create a new backup. A restore of an earlier one brings back the old keys and removed nodes, \
+         and all current agents must join again\n",
     );
     if report.has_new_https_ca {
         text.push_str(

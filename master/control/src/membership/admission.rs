@@ -71,7 +71,7 @@ impl Admission {
         if !is_restricted && expected.as_deref() != Some(secret_sha256.as_str()) {
             tracing::warn!(node_id = %node.id, name = %node.name, "join rejected: invalid token");
             let reason = "the join token is not this cluster's current one. Run `bramble token` on a \
-                 node of the cluster";
+                 node of the cluster, or `bramble token create` for a restricted agent";
             return Err(Refusal::Never(reason.into()));
         }
         if node.role != NodeRole::Agent && level < self.store.read(|state| state.level) {
@@ -191,7 +191,7 @@ fn check_restriction(
             "a restricted agent needs bramble 0.4.0 on all nodes"
         }
         () if names.any(|(id, name)| id != node.id.as_str() && *name == node.name) => {
-            "another node has this name. Remove it, or choose another --name"
+            "another node has this name. Choose another --name, or remove that node and then create a new token"
         }
         () => return Ok(true),
     })
