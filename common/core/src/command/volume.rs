@@ -1,6 +1,6 @@
 //! The commands that change volumes, and the reasons for rejecting them.
 
-use super::user_list;
+use super::rejection::user_list;
 use crate::model::{
     AgentId, AppId, OperationKind, ReplicaState, Replication, SnapshotId, StoredVolume, Time,
     VolumeId,

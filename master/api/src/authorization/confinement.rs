@@ -1,6 +1,6 @@
 //! Applies the allowlist of the role `deploy` to everything with which a user can choose a workload's code.
 
-use super::{definition_of, volume_scopes};
+use super::affected::{definition_of, volume_scopes};
 use crate::error::ApiError;
 use crate::login::Login;
 use bramble_core::allowlist::{MissingGrant, review_app, review_image};

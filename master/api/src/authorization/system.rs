@@ -1,6 +1,6 @@
 //! Reserves for administrators the workloads that get the cluster's own secrets, and the images that they run.
 
-use super::chosen_code;
+use super::affected::chosen_code;
 use crate::error::ApiError;
 use bramble_core::command::Command;
 use bramble_core::model::{App, State, qualified_name};
