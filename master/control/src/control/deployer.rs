@@ -7,7 +7,7 @@ use crate::store::Subscription;
 use bramble_core::command::Command;
 use bramble_core::deploy::{self, IdSource};
 use bramble_core::lease::{LEASE_MARGIN_MS, LEASE_MS};
-use bramble_core::model::{AgentId, AppId, Scope, State, Time};
+use bramble_core::model::{AgentId, AppId, InstanceId, Scope, State, Time};
 use bramble_protocol::settings::REBALANCE;
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;
@@ -37,7 +37,13 @@ pub(super) struct RandomIds;
 
 impl IdSource for RandomIds {
     fn uuid(&mut self) -> String {
-        Uuid::new_v4().to_string()
+        loop {
+            let uuid = Uuid::new_v4().to_string();
+            // Resolvers take a hostname of only digits for an address, so Docker avoids such IDs too.
+            if !InstanceId::new(&uuid).hostname().bytes().all(|byte| byte.is_ascii_digit()) {
+                return uuid;
+            }
+        }
     }
 }
 
@@ -221,6 +227,15 @@ async fn propose_all(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// One UUID in 280 begins with twelve digits.
+    #[test]
+    fn no_hostname_is_a_number() {
+        for _ in 0..10_000 {
+            let id = InstanceId::compose(&AppId::new("/web"), &RandomIds.uuid());
+            assert!(id.hostname().parse::<u64>().is_err(), "{id}");
+        }
+    }
 
     #[test]
     fn a_lease_is_always_expired_or_awaited() {
