@@ -519,8 +519,13 @@ pub fn check_run_dir(run_dir: &Path, node_id: &NodeId) -> Result<(), AgentError>
 /// Records this node as the owner of the run directory.
 fn claim(run_dir: &Path, node_id: &NodeId) -> Result<(), AgentError> {
     check_run_dir(run_dir, node_id)?;
+    let path = run_dir.join(OWNER_FILE);
+    // A restart must not need free space.
+    if std::fs::read_to_string(&path).is_ok_and(|owner| owner == node_id.as_str()) {
+        return Ok(());
+    }
     // Write atomically: a partial ID left by a killed process would not match this node.
-    write_private(&run_dir.join(OWNER_FILE), node_id.as_str().as_bytes()).map_err(AgentError::Owner)
+    write_private(&path, node_id.as_str().as_bytes()).map_err(AgentError::Owner)
 }
 
 /// Returns the ports and permissions that this node does not offer to tasks.

@@ -31,6 +31,8 @@ const SMALL_DISK: Step = Stopped(
 );
 const SMALL_RUN_DIRECTORY: Step =
     Stopped("mount -t tmpfs -o size=40m,nr_inodes=1000,mode=755 none run");
+/// A runaway writer also takes what a start has released from the reserve.
+const FILL_RUN_DIRECTORY: Step = Stopped("! cat /dev/zero >> run/filler");
 const FAILED_NOTIFICATION: Step =
     Sh("bramble settings webhook=http://127.0.0.1:9099/; ! bramble notification test");
 const CURRENT_DATE: Step =
@@ -64,8 +66,8 @@ faults! {
         Stopped("mkdir run/filler; cd run/filler; ! touch $(seq 1000)"), ADOPTED,
         Alert("run is running out of inodes"), Advice("delete files"), Sh("rm -r run/filler"), App("web", ""), RUNS];
     full_run_directory: [SMALL_RUN_DIRECTORY, READY, App("old", ""), OLD_RUNS,
-        Stopped("! cat /dev/zero > run/filler"), ADOPTED, Alert("run is nearly full"),
-        Advice("delete other programs' files"), Sh("rm run/filler"), App("web", ""), RUNS];
+        FILL_RUN_DIRECTORY, ADOPTED, FILL_RUN_DIRECTORY, READY, FILL_RUN_DIRECTORY, READY, Alert("run is nearly full"),
+        Advice("delete other programs' files"), Sh("rm run/filler"), ADOPTED, App("web", ""), RUNS];
     missing_volume: [WITH_VOLUME, RUNS, Sh("bramble stop web --wait"), Stopped("mv data/volumes away"),
         Sh("bramble start web"), Alert("is missing"), Advice("mount the disk"), Sh("mv -T away data/volumes"), RUNS];
     damaged_ledger: [App("web", ""), RUNS, Stopped(": > data/agent/ledger/db"), RUNS, Until("! bramble doctor | grep ledger")];
