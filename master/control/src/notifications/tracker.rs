@@ -6,7 +6,7 @@ use bramble_core::model::AppId;
 use bramble_protocol::journal::{Activity, AlertKey, Record, StartCause};
 use bramble_protocol::native::AlertView;
 use bramble_storage::Timer;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -16,6 +16,7 @@ const ALERT_DELAY: Timer = Timer::new("webhook-delay", Duration::from_secs(20));
 const LONG_ALERT_DELAY: Duration = Duration::from_secs(5 * 60);
 /// A new leader takes up to this long to find the problems that its predecessor has reported.
 const REDISCOVERY: Duration = Duration::from_secs(90);
+const ABSENCES: [AlertKind; 2] = [AlertKind::NodeDisconnected, AlertKind::NodeUnreachable];
 
 #[derive(Default)]
 pub struct AlertTracker {
@@ -53,6 +54,8 @@ impl AlertTracker {
         let hides_others = active
             .iter()
             .any(|alert| matches!(alert.kind, AlertKind::NoQuorum | AlertKind::NodeRefused));
+        let absences = active.iter().filter(|alert| ABSENCES.contains(&alert.kind));
+        let absent = BTreeSet::from_iter(absences.map(|alert| key_of(alert).subject));
         let mut open = journal.open_alerts();
         let mut changes = AlertChanges::default();
         if !hides_others {
@@ -70,6 +73,11 @@ impl AlertTracker {
             }
         }
         open.retain(|key, _| !hides_others && !self.active_since.contains_key(key));
+        // Only a new reading shows that a node's problem is over.
+        open.retain(|key, record| {
+            record.node.as_ref().is_none_or(|node| !absent.contains(node))
+                || ABSENCES.iter().any(|kind| kind.name() == key.kind)
+        });
         for (key, record) in open {
             // A crashing app looks healthy for a moment after each start.
             let wait =
@@ -123,7 +131,7 @@ fn raise(journal: &Journal, alert: &Alert) -> Record {
 
 #[test]
 fn an_alert_begins_after_its_delay_and_ends_once_also_under_a_new_leader() {
-    use AlertKind::{DiskFull, JobFailed, NoQuorum};
+    use AlertKind::{DiskFull, JobFailed, NoQuorum, NodeDisconnected};
     let directory = tempfile::tempdir().unwrap();
     let clock = crate::store::Store::new(<_>::default()).clock().clone();
     let journal = Journal::open(directory.path(), &bramble_core::model::NodeId::new("a"), clock);
@@ -134,14 +142,17 @@ fn an_alert_begins_after_its_delay_and_ends_once_also_under_a_new_leader() {
         (0, 20, &[DiskFull, JobFailed], 2, 0),
         (0, 22, &[DiskFull], 1, 0),
         (0, 42, &[DiskFull], 1, 1),
+        (0, 44, &[NodeDisconnected], 0, 0),
+        (0, 200, &[NodeDisconnected], 0, 0),
         (1, 500, &[NoQuorum], 0, 0),
         (1, 502, &[], 0, 0),
         (1, 590, &[], 0, 0),
         (1, 592, &[], 0, 1),
         (1, 900, &[], 0, 0),
     ] {
-        let active =
-            kinds.iter().map(|kind| AlertSubject::Cluster.alert(*kind, seconds.to_string(), ""));
+        let node =
+            AlertSubject::Node { id: bramble_core::model::AgentId::new("a"), name: "pi".into() };
+        let active = kinds.iter().map(|kind| node.alert(*kind, seconds.to_string(), ""));
         let changes = trackers[leader].update(
             &journal,
             active.collect(),
