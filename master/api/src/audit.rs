@@ -34,6 +34,9 @@ const ROUTINE: [&Endpoint; 12] = [
     op::ChronosReportProgress::ENDPOINT,
 ];
 
+/// The CLI tries these for every user and expects refusals, which would look like probing.
+const OPTIONAL: [&Endpoint; 2] = [op::ListFrameworkTasks::ENDPOINT, op::GetSettings::ENDPOINT];
+
 /// The details that a handler adds to the entry of its request.
 #[derive(Clone, Default)]
 pub(crate) struct AuditNotes(Arc<Mutex<Notes>>);
@@ -63,6 +66,7 @@ pub(crate) struct AuditGuard<'a> {
     /// `None` if the request is not recorded. It is determined first, because a request may revoke its token.
     actor: Option<Actor>,
     status: Option<StatusCode>,
+    is_optional: bool,
 }
 
 impl<'a> AuditGuard<'a> {
@@ -78,7 +82,8 @@ impl<'a> AuditGuard<'a> {
         };
         let is_recorded =
             is_sensitive && !ROUTINE.iter().any(|routine| routine.name == endpoint.name);
-        Self { call, target, actor: is_recorded.then(|| actor(call)), status: None }
+        let is_optional = OPTIONAL.iter().any(|optional| optional.name == endpoint.name);
+        Self { call, target, actor: is_recorded.then(|| actor(call)), status: None, is_optional }
     }
 
     pub(crate) fn finish(mut self, result: &Result<Reply, ApiError>) {
@@ -90,7 +95,7 @@ impl<'a> AuditGuard<'a> {
             Err(ApiError::Propose(ProposeError::Rejected(Rejection::AppExists(_)))) => {
                 self.actor = None
             }
-            Err(error) if error.status() == StatusCode::FORBIDDEN => {
+            Err(error) if error.status() == StatusCode::FORBIDDEN && !self.is_optional => {
                 self.actor = Some(actor(self.call))
             }
             _ => {}

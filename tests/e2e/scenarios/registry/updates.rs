@@ -133,7 +133,8 @@ fn the_role_deploy_pulls_updates_and_rolls_back() {
     let file = format!("services: {{web: {{image: '{image}', init: true}}}}");
     let file = project(&node, &[("compose.yaml", &file)]).join("compose.yaml");
     for (words, message) in [
-        (&["update", "shop"][..], "two"),
+        (&["ps"][..], "one"),
+        (&["update", "shop"], "two"),
         (&["rollback", "shop/web", "--wait"], "one"),
         (&["deploy", file.to_str().unwrap(), "--wait"], "three"),
     ] {
@@ -144,5 +145,6 @@ fn the_role_deploy_pulls_updates_and_rolls_back() {
         succeed(command);
         says(&node, "shop/web", message);
     }
-    assert!(node.succeeds(&["events", "--user", "ci"]).contains("deployed"));
+    let events = node.succeeds(&["events", "--user", "ci"]);
+    assert!(events.contains("deployed") && !events.contains("status 403"), "{events}");
 }
