@@ -59,6 +59,8 @@ const CONNECTED_WINDOW: Duration = Duration::from_secs(5);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a stopping leader waits for a new leader.
 const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a stop waits for the leader to take the last journal entries.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Error)]
 pub enum MasterError {
@@ -442,12 +444,22 @@ impl Master {
         self.peer_server.journal.record(Record::new(Activity::NodeStopped).on(name));
     }
 
+    async fn hand_over_journal(&self) {
+        let (journal, peers) = (&self.peer_server.journal, &self.peer_server.admission.peers);
+        let leader = self.consensus.leadership().borrow().leader.clone();
+        if let Some(leader) = leader.filter(|leader| leader != peers.own()) {
+            let handover = peers.hand_over_journal(journal, &leader);
+            let _sent_after_the_next_start = tokio::time::timeout(HANDOVER_TIMEOUT, handover).await;
+        }
+    }
+
     /// Transfers leadership, stops the API, ends every session and releases the log.
     pub async fn stop(&self) {
         let running = self.running.lock().take();
         let Some(Running { api, tasks }) = running else { return };
         count_ttls(&self.store, &*self.consensus).await;
         self.consensus.transfer_leadership(LEADERSHIP_TRANSFER_TIMEOUT).await;
+        self.hand_over_journal().await;
         self.stop.cancel();
         match api.await {
             Ok(Ok(())) => {}

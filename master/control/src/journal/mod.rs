@@ -43,6 +43,8 @@ pub struct Journal {
     clock: Arc<ClusterClock>,
     /// Never locked during I/O.
     contents: Mutex<Contents>,
+    /// Held while lines are saved, so that none is written twice.
+    saving: Mutex<()>,
     changed: watch::Sender<()>,
 }
 
@@ -125,6 +127,7 @@ impl Journal {
                 corrections,
                 unclean_starts: Vec::new(),
             }),
+            saving: Mutex::default(),
             changed: watch::Sender::default(),
         }
     }
@@ -194,12 +197,17 @@ impl Journal {
         let mut is_stopping = false;
         while !is_stopping {
             is_stopping = tokio::time::timeout(SYNC_INTERVAL, stop.cancelled()).await.is_ok();
-            if self.store_tallies(is_stopping) {
-                let journal = self.clone();
-                let saved = tokio::task::spawn_blocking(move || journal.save()).await;
-                self.contents.lock().write_error =
-                    saved.ok().and_then(Result::err).map(|error| error.to_string());
-            }
+            self.flush(is_stopping).await;
+        }
+    }
+
+    /// Saves the new entries, and with `stores_all` also the repeats that are still being counted.
+    pub async fn flush(self: &Arc<Self>, stores_all: bool) {
+        if self.store_tallies(stores_all) {
+            let journal = self.clone();
+            let saved = tokio::task::spawn_blocking(move || journal.save()).await;
+            self.contents.lock().write_error =
+                saved.ok().and_then(Result::err).map(|error| error.to_string());
         }
     }
 
@@ -213,6 +221,7 @@ impl Journal {
     }
 
     fn save(&self) -> io::Result<()> {
+        let _saving = self.saving.lock();
         for class in Class::ALL {
             let Some((mut segment, text)) = self.contents.lock().logs[class as usize].next_write()
             else {

@@ -34,6 +34,14 @@ impl Peers {
         }
     }
 
+    /// Sends the leader this master's last entries, which would otherwise be missing until it returns.
+    pub async fn hand_over_journal(&self, journal: &Arc<Journal>, leader: &NodeId) -> Option<()> {
+        journal.flush(true).await;
+        // The first response says what the leader lacks.
+        let received = self.exchange_journal(journal, leader, JournalDelta::default()).await?;
+        self.exchange_journal(journal, leader, received).await.map(drop)
+    }
+
     async fn exchange_journal(
         &self,
         journal: &Arc<Journal>,
