@@ -107,6 +107,13 @@ impl LineSplitter {
         }
     }
 
+    /// Sets the time of the lines before the first one that has its own.
+    #[must_use]
+    pub fn undated_at(mut self, time: Time) -> Self {
+        self.pending.at = time;
+        self
+    }
+
     pub fn push(&mut self, bytes: &[u8]) -> Vec<LogLine> {
         let mut lines = Vec::new();
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {

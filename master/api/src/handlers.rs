@@ -56,7 +56,7 @@ handlers! {
     TestNotifications => |call, _, _| native::settings::test_notifications(call).await,
     WakeApp => |call, op, _| native::wake(call, &app_id(&op.app)).await,
     ListExitedTasks => |call, _, _| Ok(native::ended(call)),
-    QueryLogs => |call, op, _| native::app_logs::query(call, op),
+    QueryLogs => |call, op, _| native::app_logs::query(call, op).await,
     GetTaskLogs => |call, op, _| native::logs(call, &op).await,
     OpenTerminal => |call, op, content| native::terminal(call, op, content.upgrade).await,
     ExecInTask => |call, op, content| native::exec(call, op, content.upgrade).await,

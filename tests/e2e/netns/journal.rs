@@ -38,6 +38,23 @@ fn the_journal_survives_a_power_cut_and_the_loss_of_the_leader() {
     assert_eq!(listed.matches(&deletion).count(), 1, "{listed}");
 }
 
+#[e2e(slots = 3)]
+fn the_stop_of_a_master_is_listed_while_it_is_down() {
+    let mut cluster = Cluster::form(3, 0);
+    let leader = cluster.leader();
+    let other = (leader + 1) % 3;
+    cluster.wait_for("the other master's first entry", || {
+        let query = format!("node={}", cluster.lab.node(other).name);
+        events(&cluster, leader, &query)?
+            .iter()
+            .any(|event| event["kind"] == "node-started")
+            .then_some(())
+    });
+    cluster.lab.node_mut(other).stop(nix::sys::signal::Signal::SIGTERM);
+    let listed = cluster.lab.node(leader).succeeds(&["events", "--since", "1h"]);
+    assert!(listed.contains("stopped bramble"), "{listed}");
+}
+
 #[e2e(slots = 2)]
 fn logs_span_restarts_updates_and_nodes() {
     let mut cluster = Cluster::form(1, 1);
@@ -77,6 +94,9 @@ fn logs_span_restarts_updates_and_nodes() {
     assert_eq!(logs(&[]), "moved\n");
     node.succeeds(&["stop", "web"]);
     assert!(follower.wait().unwrap().success());
+    node.succeeds(&["rm", "web", "--wait"]);
+    assert_eq!(logs(&["--grep", "INDEX"]), "Index corrupt\n");
+    node.fails(&["logs", "other", "--since", "1h"]);
 
     cluster.lab.power_off(1);
     let output = cluster.lab.node(0).bramble(&["logs", "web", "--since", "1h"]);

@@ -221,7 +221,7 @@ fn an_operator_cannot_choose_the_image_of_a_system_workload() {
     let hook = r#"{"instances": 0, "container": {"docker": {"image": "other"}},
         "env": {"KEY": {"secret": "s"}}, "secrets": {"s": {"source": "acme-dns"}}}"#;
     let schedule = r#"{"repository": "rest:http://nas/", "image": "other", "passphrase": "a long passphrase",
-        "environment": {"RESTIC_PASSWORD": "thorny"}}"#;
+        "environment": {"RESTIC_PASSWORD": "thorny"}, "plainVolumes": "live"}"#;
     for (method, path, body) in
         [("PUT", "/v2/apps/hook", hook), ("PATCH", "/v1/bramble/backups/schedule", schedule)]
     {

@@ -6,7 +6,7 @@ use bramble_protocol::logs::{LineSplitter, LogLine, LogQuery};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::path::PathBuf;
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A batch ends at this many bytes of text, or lines.
 const BATCH_BYTES: usize = 32 * 1024;
@@ -17,6 +17,10 @@ const MERGED_TAIL_MAX: u32 = 100_000;
 const MTIME_SLACK_MS: u64 = 1000;
 /// The search for a match ends after this many bytes of one log, which a task can make a sparse file of terabytes.
 const SCAN_BYTES_MAX: usize = 256 << 20;
+
+fn unix_time(time: SystemTime) -> Time {
+    Time(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64)
+}
 
 /// The selected part of one stream of a task.
 #[derive(Clone)]
@@ -46,7 +50,11 @@ impl Cursor {
                 reader.enable_timestamps();
                 query.since.map_or(Ok(()), |time| reader.skip_before(time)).map(|()| reader)
             });
-        let splitter = LineSplitter::new(selection.task.clone(), selection.is_stderr);
+        // A log has no index if the disk was full, and would then precede all others.
+        let modified =
+            selection.sandbox.join(name).symlink_metadata().and_then(|log| log.modified());
+        let splitter = LineSplitter::new(selection.task.clone(), selection.is_stderr)
+            .undated_at(modified.map_or(Time(0), unix_time));
         Self { selection, reader: reader.ok(), splitter, lines: VecDeque::new(), scanned_bytes: 0 }
     }
 
@@ -125,11 +133,10 @@ impl MergedLog {
         let total =
             query.tail.filter(|total| *total <= MERGED_TAIL_MAX).map(|total| total as usize);
         let ended_by = |task| {
-            let changed = sandboxes.changed_at(task).duration_since(UNIX_EPOCH).unwrap_or_default();
             if (self.is_active)(task) {
                 Time(u64::MAX)
             } else {
-                Time(changed.as_millis() as u64).plus_ms(MTIME_SLACK_MS)
+                unix_time(sandboxes.changed_at(task)).plus_ms(MTIME_SLACK_MS)
             }
         };
         let mut tasks = Vec::from_iter(tasks.iter().map(|task| (ended_by(task), task)));
@@ -236,6 +243,21 @@ mod tests {
 
     fn text(log: &mut MergedLog) -> String {
         String::from_utf8(log.read().into_iter().flat_map(|line| line.text).collect()).unwrap()
+    }
+
+    #[test]
+    fn a_log_without_an_index_has_the_time_of_its_last_change() {
+        let data = tempfile::tempdir().unwrap();
+        let sandboxes = Sandboxes::open(data.path(), data.path()).unwrap();
+        write(&sandboxes, "web.instance-a._app.1", "stdout", 1, "cause\n");
+        let (sandbox, _) = sandboxes.create(&TaskId::new("web.instance-a._app.2")).unwrap();
+        std::fs::write(sandbox.join("stdout"), "effect\n").unwrap();
+        for (until, expected) in [(None, "cause\neffect\n"), (Some(Time(2)), "cause\n")] {
+            let tasks = vec![TaskSelector::of_app(&AppId::new("/web"))];
+            let query = LogQuery { tasks, until, ..<_>::default() };
+            let mut log = MergedLog::open(&sandboxes, query, Box::new(|_| false)).unwrap();
+            assert_eq!(text(&mut log), expected);
+        }
     }
 
     #[test]

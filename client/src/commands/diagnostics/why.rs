@@ -146,6 +146,11 @@ fn exit_lines(why: &Why) -> Vec<String> {
     // A task that never ran has no output.
     if let Some(exit) = why.ends.iter().rev().find(|exit| exit.ran_seconds.is_some()) {
         lines.push(format!("run `bramble logs {} --stderr` for details", exit.task_id));
+        // The first failure of a crash loop often differs from the last ones.
+        if why.ends.len() > 1 {
+            let app = why.app.trim_start_matches('/');
+            lines.push(format!("run `bramble logs {app} --since 30d` for the first failure"));
+        }
     }
     lines
 }

@@ -1,7 +1,7 @@
 //! The output of all tasks of apps, as one stream.
 
 use super::logs::untrusted_text;
-use super::{parse_time, stream_permit, task_lookup};
+use super::{events, parse_time, stream_permit, task_lookup};
 use crate::authorization::app_of;
 use crate::call::RequestContext;
 use crate::error::ApiError;
@@ -9,8 +9,9 @@ use crate::log_merge::{FollowEnd, LogItem, LogMerge, prefixed};
 use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::model::{AppId, State, TaskId, role_at};
+use bramble_protocol::journal::{Activity, JournalFilter, Record};
 use bramble_protocol::logs::{LogLine, LogQuery, TaskSelector};
-use bramble_protocol::native::LogRecord;
+use bramble_protocol::native::{EVENTS_MAX, LogRecord};
 use bramble_protocol::operations as op;
 use futures_util::{Stream, StreamExt};
 use http::StatusCode;
@@ -42,12 +43,19 @@ pub(crate) fn logs_of_app(
     })))
 }
 
-pub(crate) fn query(call: &RequestContext, op: op::QueryLogs) -> Result<Reply, ApiError> {
+pub(crate) async fn query(call: &RequestContext, op: op::QueryLogs) -> Result<Reply, ApiError> {
     if op.source.is_empty() {
         return Err(ApiError::Argument("source must name an app or a task".into()));
     }
-    let sources = op.source.iter().map(|name| call.api().store.read(|state| resolve(state, name)));
-    let (apps, tasks): (Vec<_>, Vec<_>) = sources.collect::<Result<_, _>>()?;
+    let (mut apps, mut tasks) = (Vec::new(), Vec::new());
+    for name in &op.source {
+        let (app, selector) = match call.api().store.read(|state| resolve(state, name)) {
+            Ok(source) => source,
+            Err(unknown) => deleted_app(call, name).await.ok_or(unknown)?,
+        };
+        apps.push(app);
+        tasks.push(selector);
+    }
     apps.iter().try_for_each(|id| permit(call, id))?;
     let end = if tasks.iter().all(|selector| selector.instance.is_some()) {
         FollowEnd::Exit
@@ -105,6 +113,17 @@ fn resolve(state: &State, name: &str) -> Result<(AppId, TaskSelector), ApiError>
         None => task_lookup::find(state, name)?.task_id,
     };
     Ok((AppId::new(app_of(task.as_str())), TaskSelector::of_id(task.as_str())))
+}
+
+/// Sandboxes outlive their app, which only the journal remembers.
+async fn deleted_app(call: &RequestContext, name: &str) -> Option<(AppId, TaskSelector)> {
+    let id = AppId::new(format!("/{}", name.trim_matches('/')));
+    let filter = JournalFilter { app: Some(id.to_string()), ..<_>::default() };
+    let entries = events::query(call, filter, EVENTS_MAX as usize).await;
+    let is_deletion =
+        |record: &Record| record.activity == Activity::Deleted && record.path.as_ref() == Some(&id);
+    let is_deleted = entries.iter().any(|entry| is_deletion(&entry.record));
+    is_deleted.then(|| (id.clone(), TaskSelector::of_app(&id)))
 }
 
 fn body(
