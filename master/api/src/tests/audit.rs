@@ -30,7 +30,7 @@ async fn requests_are_recorded_with_their_client_but_without_secrets() {
     root(&node, "PATCH", "/v1/bramble/settings", &json!({"allow-privileged": "true"})).await;
     node.get("/v1/bramble/token?hidden").await;
     let index = node.store.read(|state| state.applied_index);
-    with(&node, &joe, "GET", "/v1/bramble/settings", "").await;
+    with(&node, &joe, "GET", "/v1/bramble/certificates", "").await;
     for name in ["ann", "hidden"] {
         let login = basic(name, "hidden");
         let headers = [("Authorization", login.as_str()), ("X-Forwarded-For", "10.0.0.9")];
@@ -46,7 +46,7 @@ async fn requests_are_recorded_with_their_client_but_without_secrets() {
         "/shop/web was deleted by joe (token ci, node1).",
         "sent PATCH /v1/bramble/settings (allow-privileged): status 200.",
         "sent GET /v1/bramble/token: status 200.",
-        "joe (token ci, node1) sent GET /v1/bramble/settings: status 403.",
+        "joe (token ci, node1) sent GET /v1/bramble/certificates: status 403.",
         "ann (127.0.0.1) sent an invalid password or token.",
     ] {
         assert_eq!(all.text.matches(sentence).count(), 1, "{sentence}: {}", all.text);
