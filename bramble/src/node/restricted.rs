@@ -1,4 +1,4 @@
-//! What differs in the start of a restricted agent.
+//! The startup steps that are specific to a restricted agent.
 
 use crate::config::NodeConfig;
 use anyhow::Result;

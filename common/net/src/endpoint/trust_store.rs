@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// File next to the identity that lists the IDs of the pinned masters.
 const PINNED_FILE: &str = "masters";
 
-/// What a master derives from the cluster's state. Certificates are in DER.
+/// The trust configuration that a master derives from the cluster's state. Certificates are in DER.
 #[derive(Default)]
 pub struct MasterTrust {
     pub ca: Vec<u8>,

@@ -8,7 +8,7 @@ use bramble_protocol::backup::DEFAULT_IMAGE;
 use bramble_protocol::is_admin_secret;
 use std::collections::BTreeSet;
 
-/// Whoever chooses a workload's code needs the rights for these, also if it already has them.
+/// Returns the secrets that reserve a workload for administrators, even if it already has them.
 pub(super) fn admin_secrets(app: &App) -> impl Iterator<Item = String> + use<> {
     app.task_secrets().into_iter().map(|secret| secret.source).filter(|name| is_admin_secret(name))
 }
