@@ -116,7 +116,7 @@ impl<'a> ProjectNetworks<'a> {
             }
             None => format!(
                 "the external network {name} does not exist. Create it with `bramble network \
-                 create {name}`"
+                 create {name}`. If another group has it, the role deploy needs the grant network:{name}"
             ),
         };
         Err(TranslateError::at(location, problem))

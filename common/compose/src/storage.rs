@@ -511,7 +511,8 @@ impl Resolver<'_> {
             planned.from = candidates.pop_first();
             if let (Some(location), None) = (required_by, &planned.from) {
                 let problem = format!(
-                    "the external volume {name} does not exist. Create it with `bramble volume create {name}`"
+                    "the external volume {name} does not exist. Create it with `bramble volume create {name}`. \
+                     If another group has it, the role deploy needs the grant volume:{name}"
                 );
                 return Err(TranslateError::at(&location, problem));
             }

@@ -12,7 +12,7 @@ use super::login::{self, Principal};
 use super::relay::{self, Forwarded, LeaderlessSince, Origin};
 use super::transport::query::Query;
 use super::transport::reply::{self, Reply};
-use super::transport::{accept, compress, cors};
+use super::transport::{accept, body, compress, cors};
 use super::{Api, ApiConfig, authorization, dry_run, handlers, native, warnings, web_ui};
 use crate::call::Content;
 use crate::call::Counts;
@@ -80,7 +80,7 @@ async fn handle_request(
     let headers = request.headers().clone();
     let is_forwarded =
         request.extensions().get::<Origin>().is_some_and(|o| o.forward_target.is_some());
-    let outcome = admit(shared.clone(), request).await;
+    let outcome = admit(shared.clone(), body::discard_when_dropped(request)).await;
     let mut response = outcome.unwrap_or_else(|error| error.reply());
     let status = response.status();
     if status.is_client_error() {

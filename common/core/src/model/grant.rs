@@ -1,6 +1,6 @@
 //! The items that an administrator can add to the allowlist of the role `deploy` for a group.
 
-use super::{GroupId, State};
+use super::{GroupId, Permissions, Role, State};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -129,5 +129,15 @@ impl State {
         granted.any(|grants| {
             grants.contains(grant) || wider.iter().any(|wider| grants.contains(wider))
         })
+    }
+
+    /// Returns whether any group that the user deploys to has the grant. Such an item is visible to the user,
+    /// because a Compose file can name only the external networks and volumes that are listed.
+    pub fn is_granted_to(&self, permissions: &Permissions, grant: &Grant) -> bool {
+        let deploys_to = |group: &GroupId| {
+            super::role_at(permissions, group.as_str()) >= Some(Role::Deploy)
+                && self.is_granted(group.as_str(), grant)
+        };
+        permissions.keys().chain(self.grants.keys()).any(deploys_to)
     }
 }

@@ -1,6 +1,6 @@
 //! API users, roles and permissions.
 
-use super::{AppId, GroupId, State, Time};
+use super::{AppId, GrantKind, GroupId, State, Time};
 use super::{DAY_MS, Moment};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -158,7 +158,10 @@ impl State {
         filtered.secrets.retain(|name, _| is_visible(name));
         filtered.legacy_retained.retain(|_, retained| is_app_visible(&retained.app_id));
         filtered.jobs.retain(|name, _| is_app_visible(&name.path()));
-        filtered.volumes.retain(|_, volume| is_visible(&volume.scope));
+        filtered.volumes.retain(|_, volume| {
+            is_visible(&volume.scope)
+                || self.is_granted_to(permissions, &GrantKind::Volume.of(&volume.name))
+        });
         filtered.frameworks.retain(|id, _| is_app_visible(&id.path()));
         filtered.kv.spaces.clear();
         filtered.backups = None;

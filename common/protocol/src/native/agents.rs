@@ -175,7 +175,7 @@ pub struct DrainTask {
     pub message: String,
 }
 
-/// What a restricted agent gets. In a change, each field that is present replaces the current value.
+/// The apps, routes and ports that a restricted agent gets. In a change, each field that is present replaces the current value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestrictionView {

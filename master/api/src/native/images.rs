@@ -335,9 +335,7 @@ async fn relay(
         Ok(()) => combine_results(results),
         Err(reason) => LoadLine::Failed(reason),
     };
-    if matches!(last, LoadLine::Failed(_) | LoadLine::Lost(_)) {
-        body::discard(archive).await;
-    }
+    drop(archive);
     if let (LoadLine::Done(images), Some(recorder)) = (&last, names) {
         record_names(recorder, images).await;
     }

@@ -10,7 +10,7 @@ use bramble_core::command::{Command, Rejection};
 use bramble_core::docker::NETWORK_MODES;
 use bramble_core::level;
 use bramble_core::model::{
-    App, AppId, NetworkOrigin, NetworkRecord, OwnerId, State, Time, check_network_name,
+    App, AppId, GrantKind, NetworkOrigin, NetworkRecord, OwnerId, State, Time, check_network_name,
 };
 use bramble_core::services::{self, Readiness};
 use bramble_master::propose::ProposeError;
@@ -95,8 +95,14 @@ pub(crate) fn views(call: &RequestContext, is_selected: impl Fn(&str) -> bool) -
     let in_use = is_filtered.then(|| call.shared.api.store.read(State::network_users));
     call.api().store.read(|state| {
         let users = state.network_users();
+        let is_granted = |name: &str| {
+            let grant = GrantKind::Network.of(name);
+            call.principal.user().is_some_and(|user| state.is_granted_to(&user.permissions, &grant))
+        };
         let is_hidden = |name: &str| {
-            !users.contains_key(name) && in_use.as_ref().is_some_and(|all| all.contains_key(name))
+            !users.contains_key(name)
+                && in_use.as_ref().is_some_and(|all| all.contains_key(name))
+                && !is_granted(name)
         };
         let networks = state.overlay.networks.iter();
         let networks = networks.filter(|(name, _)| is_selected(name) && !is_hidden(name));

@@ -6,6 +6,7 @@ use crate::testing::client::TestResponse;
 use crate::testing::state::{add_agent, running};
 use bramble_core::level::LEVEL;
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const WEB: &str = "/v2/apps/shop/web?force=true&partialUpdate=false";
 const GRANTS: &str = "/v1/bramble/grants";
@@ -131,6 +132,41 @@ async fn each_refusal_names_the_grant_that_ends_it() {
         accepted(root(&node, "PATCH", GRANTS, &json!({"group": "shop", "remove": [grant]})).await);
         accepted(with(&node, &ci, "PUT", WEB, &app(secret("shop/key")).to_string()).await);
     }
+}
+
+#[tokio::test]
+async fn a_grant_makes_another_groups_network_and_volume_visible_but_not_changeable() {
+    let (node, ci) = start(json!({"/shop": "deploy"})).await;
+    let mut wiki = app(json!({"networks": [{"mode": "container", "name": "proxy"}]}));
+    merge(&mut wiki, external("bramble", "pages", "RW"));
+    accepted(root(&node, "PUT", "/v2/apps/wiki/web", &wiki).await);
+    for (path, grant) in [("networks/proxy", "network:proxy"), ("volumes/pages", "volume:pages")] {
+        let path = format!("/v1/bramble/{path}");
+        let read = format!("{path}?usage=false");
+        assert_eq!(with(&node, &ci, "GET", &read, "").await.status, 404, "{path}");
+        accepted(root(&node, "PATCH", GRANTS, &json!({"group": "shop", "add": [grant]})).await);
+        let shown = with(&node, &ci, "GET", &read, "").await;
+        assert!(shown.status == 200 && !shown.text.contains("/wiki/web\"]"), "{}", shown.text);
+        assert_eq!(with(&node, &ci, "DELETE", &path, "").await.status, 403, "{path}");
+    }
+    assert_eq!(with(&node, &ci, "GET", "/v1/bramble/volumes/pages/archive", "").await.status, 403);
+}
+
+#[tokio::test]
+async fn a_refused_upload_can_be_sent_to_its_end() {
+    let (node, ci) = start(json!({"/shop": "deploy"})).await;
+    let archive = vec![0; 32 << 20];
+    let head = format!(
+        "POST /v1/bramble/images HTTP/1.1\r\nHost: localhost\r\nAuthorization: {ci}\r\n\
+         Content-Length: {}\r\n\r\n",
+        archive.len()
+    );
+    let mut stream = tokio::net::TcpStream::connect(node.http).await.unwrap();
+    stream.write_all(head.as_bytes()).await.unwrap();
+    stream.write_all(&archive).await.unwrap();
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 403");
 }
 
 #[tokio::test]

@@ -3,12 +3,15 @@
 use super::accept;
 use crate::error::ApiError;
 use crate::limits::{BODY_BYTES_MAX, BODY_IDLE_TIMEOUT, DISCARD_BYTES_MAX, DISCARD_TIMEOUT};
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use bytes::Bytes;
-use http::HeaderMap;
 use http::header::{CONTENT_LENGTH, EXPECT};
+use http::{HeaderMap, Request};
 use http_body_util::BodyExt;
+use hyper::body::{Frame, SizeHint};
 use serde_json::Value;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 
 /// Reads a complete body of at most [`BODY_BYTES_MAX`] bytes.
 ///
@@ -29,18 +32,11 @@ pub(crate) async fn read_within(
     let content_length: Option<u64> =
         headers.get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()).and_then(|v| v.parse().ok());
     if content_length.is_some_and(|bytes| bytes > limit as u64) {
-        // A client that sends `Expect` (curl does above 1 MiB) waits for approval and never sends
-        // the body.
-        if !headers.contains_key(EXPECT) {
-            discard(body).await;
-        }
         return Err(too_large);
     }
     let mut bytes = Vec::new();
     while let Some(chunk) = next(&mut body).await? {
         if bytes.len() + chunk.len() > limit {
-            drop(bytes);
-            discard(body).await;
             return Err(too_large);
         }
         bytes.extend_from_slice(&chunk);
@@ -97,8 +93,57 @@ pub(crate) async fn next(body: &mut Body) -> Result<Option<Bytes>, ApiError> {
     }
 }
 
+/// Makes a request's body discard its unread rest when it is dropped. Closing the connection with unread data
+/// would reset it, and a client that is still sending would report that instead of the response.
+pub(crate) fn discard_when_dropped(request: Request<Body>) -> Request<Body> {
+    if request.body().is_end_stream() {
+        return request;
+    }
+    // A client that sends `Expect` (curl does above 1 MiB) sends nothing until the body is first read.
+    let is_arriving = !request.headers().contains_key(EXPECT);
+    request.map(|body| Body::new(Discarding { body, is_arriving }))
+}
+
+struct Discarding {
+    body: Body,
+    is_arriving: bool,
+}
+
+impl HttpBody for Discarding {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let frame = Pin::new(&mut self.body).poll_frame(context);
+        self.is_arriving = !matches!(frame, Poll::Ready(None | Some(Err(_))));
+        frame
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for Discarding {
+    fn drop(&mut self) {
+        if self.is_arriving
+            && !self.body.is_end_stream()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(discard(std::mem::take(&mut self.body)));
+        }
+    }
+}
+
 /// Reads and discards the rest of a body, up to a size and time limit.
-pub(crate) async fn discard(mut body: Body) {
+async fn discard(mut body: Body) {
     let drain = async {
         let mut dropped = 0;
         while let Ok(Some(chunk)) = next(&mut body).await {
