@@ -41,6 +41,7 @@ use bramble_core::model::{
 };
 use bramble_core::model::{OwnerId, Volume};
 use bramble_io::SealError;
+use bramble_protocol::is_admin_secret;
 use bramble_protocol::message::AssignmentSet;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -308,7 +309,13 @@ impl ContainerDriver {
         let TaskImage { reference, force_pull, digests, .. } = image;
         let ensuring =
             self.images.ensure(reference, digests, *force_pull, login.as_ref(), progress);
-        let result = ensuring.await;
+        let mut result = ensuring.await;
+        if assignment.spec.secrets.iter().any(|secret| is_admin_secret(&secret.source))
+            && let Ok(found) = result
+        {
+            result =
+                Box::pin(self.images.verify_origin(image, found, login.as_ref(), progress)).await;
+        }
         if image.is_pinned && result.is_ok() {
             self.images.claim_tag(reference).await;
         }

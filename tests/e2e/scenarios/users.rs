@@ -231,3 +231,27 @@ fn an_operator_cannot_choose_the_image_of_a_system_workload() {
     node.load(&bramble_tests::BusyboxImage::new("other", &["true"]));
     node.api("PUT", "/v2/apps/hook", Some(hook)).expect(201);
 }
+
+#[e2e]
+fn a_system_workload_does_not_run_an_image_that_outlived_its_removal() {
+    const IMAGE: &str = "127.0.0.1:1/hook";
+    let node = Node::builder().start();
+    let mut second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]);
+    let image = bramble_tests::BusyboxImage::new(IMAGE, &["sleep", "1000"]);
+    node.load(&image);
+    second.kill();
+    node.until_connected("second", false);
+    node.succeeds(&["image", "rm", IMAGE]);
+    second.spawn();
+    node.until_connected("second", true);
+    node.api("PUT", "/v1/bramble/secrets/acme-dns", Some(r#"{"value": "sesame"}"#));
+    let hook = serde_json::json!({"mem": 16, "cpus": 0.1, "container": {"docker": {"image": IMAGE}},
+        "env": {"KEY": {"secret": "s"}}, "secrets": {"s": {"source": "acme-dns"}}});
+    node.api("PUT", "/v2/apps/hook", Some(&hook.to_string())).expect(201);
+    bramble_tests::eventually("the refusal", || {
+        let failure = node.get("/v2/apps/hook")["app"]["lastTaskFailure"].to_string();
+        failure.contains("neither from its registry").then_some(())
+    });
+    node.load(&image);
+    node.running("hook", 1);
+}

@@ -10,6 +10,7 @@ mod feed;
 mod fetch;
 mod gc;
 mod identity;
+mod origin;
 mod peer_fetcher;
 mod pulls;
 mod source;
@@ -72,6 +73,11 @@ pub enum ImageError {
     Import(#[from] ImportError),
     #[error("{}; {others} ({})", registry.reason(), registry.advice())]
     Unavailable { registry: Box<ImageError>, others: String },
+    #[error(
+        "the task gets the cluster's own secrets, but this node's copy of {reference} is neither from its registry nor \
+         the one that an administrator loaded last ({cause}). An administrator can load it with `bramble image load`"
+    )]
+    UnknownOrigin { reference: String, cause: String },
     #[error("the copy would leave the disk nearly full")]
     NoRoomForSpare,
     #[error("the image is for {0}")]
@@ -131,6 +137,8 @@ pub struct ImageOnDisk {
     pub digests: Vec<String>,
     /// `None` for an image from a `docker save` archive.
     pub registry_digest: Option<String>,
+    /// Whether it came from a registry, directly or through another node.
+    pub is_pulled: bool,
     pub platform: String,
     /// Directory owners and modes, which the overlaid layers do not preserve by themselves.
     pub owners: Vec<DirectoryOwner>,
@@ -437,6 +445,7 @@ impl Images {
                 config: image.config,
                 digests,
                 registry_digest,
+                is_pulled: image.pulled,
                 platform: image.platform,
                 owners,
             })
