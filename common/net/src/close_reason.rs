@@ -41,7 +41,7 @@ impl CloseReason {
         let advice = match self {
             CloseReason::Removed => {
                 "to rejoin, run `bramble reset-identity` on this node and join with the \
-                 current token"
+                 current token. A restricted agent needs a new one from `bramble token create`"
             }
             CloseReason::Cloned => "run `bramble reset-identity` to give it a new identity",
         };

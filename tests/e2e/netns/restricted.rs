@@ -89,6 +89,12 @@ fn it_runs_stores_and_reaches_only_what_it_was_given() {
     }
     master.succeeds(&["node", "set", "agent1", "--publish", "payroll.test"]);
     eventually("the published port", || (page(agent, task.trim()) == "payroll").then_some(()));
+
+    master.api("PUT", "/v1/bramble/secrets/acme-dns", Some(r#"{"value": "sesame"}"#));
+    let ca = master.succeeds(&["ca"]);
+    let report = master.succeeds(&["node", "rm", "agent1", "--lost", "--yes"]);
+    assert!(report.contains("  edge\n") && !report.contains("acme-dns"), "{report}");
+    assert_eq!(master.succeeds(&["ca"]), ca);
 }
 
 #[e2e(slots = 2)]

@@ -292,3 +292,33 @@ fn the_certificates_of_a_lost_node_are_ordered_again() {
     eventually("another order", || (orders(&node) > before).then_some(()));
     wait_for_https(&node, "shop.example.com", &acme_root(&node));
 }
+
+#[e2e(full)]
+fn the_account_of_a_lost_master_is_replaced() {
+    let (node, _servers) = start(LONG_S);
+    deploy(&node, "shop.example.com", None);
+    wait_for_acme(&node, "shop.example.com");
+    let (token, root) = (node.succeeds(&["token"]), node.root().join("second"));
+    let mut second = Server::command(&node, &bramble_tests::bramble().display().to_string());
+    second.args([
+        "master",
+        "--name",
+        "second",
+        "--join",
+        "127.0.0.1:7443",
+        "--token",
+        token.trim(),
+    ]);
+    second.args(["--http", "127.0.0.1:8081", "--quic", "0.0.0.0:0"]);
+    second.arg("--data-dir").arg(root.join("data")).arg("--run-dir").arg(root.join("run"));
+    let _second =
+        Server::start(&node, second, &root.with_extension("log"), "http://127.0.0.1:8081/ping");
+    eventually("its join", || node.succeeds(&["node", "masters"]).contains("second").then_some(()));
+    let before = orders(&node);
+    node.succeeds(&["node", "rm", "second", "--lost", "--yes"]);
+    eventually("another order", || (orders(&node) > before).then_some(()));
+    let log = fs::read_to_string(node.root().join("pebble.out")).expect("a log");
+    let earlier = log.rsplit_once("Added order").expect("an order").0;
+    assert!(earlier.contains("now 2 accounts"), "{log}");
+    assert!(earlier.contains("POST /my-account/"), "the old account is still valid: {log}");
+}

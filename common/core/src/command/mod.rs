@@ -168,7 +168,7 @@ pub enum Command {
     RequestRotation,
     /// A member has stored its certificate from this CA.
     ConfirmCa { node_id: NodeId, ca: Vec<u8> },
-    /// Order the ACME certificates in these secrets again.
+    /// Replace the ACME certificates, or the ACME account, in these secrets.
     ExposeCertificates { secrets: Vec<String> },
     /// Admit or change a restricted agent.
     Restrict(Box<RestrictionChange>),

@@ -34,8 +34,12 @@ pub(super) fn remove_node(
     // `recover` and `restore` remove a master but leave its agent.
     let was_master = state.supports(crate::level::KEY_ROTATION)
         && state.removed.get(node_id).is_some_and(|earlier| earlier.master);
-    let removed =
-        NodeTombstone { name: name.clone(), master: is_master || was_master, at: state.now };
+    let removed = NodeTombstone {
+        name: name.clone(),
+        master: is_master || was_master,
+        restricted: state.is_restricted(&agent_id),
+        at: state.now,
+    };
     state.removed.insert(node_id.clone(), removed);
     prune_removed_nodes(state);
     if let Some(key) = &mut state.data_key {

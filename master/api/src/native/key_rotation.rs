@@ -7,11 +7,12 @@ use crate::transport::reply::{self, Reply};
 use bramble_core::alerts::AlertSubject;
 use bramble_core::command::Command;
 use bramble_core::level;
-use bramble_core::model::{NodeId, NodeRole, State, is_contents_secret};
+use bramble_core::model::{NodeId, NodeRole, NodeTombstone, State, is_contents_secret};
 use bramble_master::node_tls::replace_https_ca;
 use bramble_protocol::native::RotatedKeys;
 use bramble_protocol::{
-    ACME_CERTIFICATE_PREFIX, ACME_ORDERS, FIRST_USER_CODE, HTTPS_CA_SECRET, is_cluster_secret,
+    ACME_ACCOUNT, ACME_CERTIFICATE_PREFIX, ACME_ORDERS, FIRST_USER_CODE, HTTPS_CA_SECRET,
+    is_cluster_secret,
 };
 use http::StatusCode;
 use std::time::Duration;
@@ -62,7 +63,7 @@ pub(crate) async fn rotate_keys(
         ));
     }
     let mut report = match lost {
-        Some(node) => replace_https_keys(call, node.master).await?,
+        Some(node) => replace_https_keys(call, &node).await?,
         None => RotatedKeys::default(),
     };
     let connected = call.api().streams.connected();
@@ -82,33 +83,37 @@ pub(crate) async fn rotate_keys(
     Ok(reply::json(StatusCode::OK, &report))
 }
 
-/// An agent has no CA key, but its certificates stay valid for as long as clients trust their CA.
+/// An agent has no CA key, but its certificates stay valid for as long as clients trust their CA. A restricted
+/// agent has no such certificate, and runs no jobs.
 async fn replace_https_keys(
     call: &RequestContext,
-    was_master: bool,
+    lost: &NodeTombstone,
 ) -> Result<RotatedKeys, ApiError> {
     let store = &call.api().store;
     let names = store.read(|state| Vec::from_iter(state.secrets.keys().cloned()));
     let (reordered, mut exposed): (Vec<_>, Vec<_>) =
         names.into_iter().partition(|name| name.starts_with(ACME_CERTIFICATE_PREFIX));
-    change::commit(call, Command::ExposeCertificates { secrets: reordered.clone() }).await?;
-    let replaced = replace_https_ca(store, &call.api().master()?.vault).await;
-    let has_new_https_ca = replaced
-        .map_err(|error| ApiError::NoMaster(format!("cannot replace the HTTPS CA: {error}")))?;
+    let account = lost.master.then(|| ACME_ACCOUNT.to_string());
+    let secrets = reordered.iter().cloned().chain(account).collect();
+    change::commit(call, Command::ExposeCertificates { secrets }).await?;
+    let has_new_https_ca = !lost.restricted
+        && replace_https_ca(store, &call.api().master()?.vault)
+            .await
+            .map_err(|error| ApiError::NoMaster(format!("cannot replace the HTTPS CA: {error}")))?;
     // The state has no record of the tasks that an agent ever ran, and those include the backup's.
+    let is_for_job = |name: &str| {
+        name == bramble_protocol::ACME_DNS
+            || name.starts_with(bramble_protocol::backup::SECRETS_PREFIX)
+    };
     exposed.retain(|name| match name.as_str() {
-        HTTPS_CA_SECRET => !has_new_https_ca,
-        ACME_ORDERS | FIRST_USER_CODE => false,
-        _ => {
-            !is_contents_secret(name)
-                && (was_master
-                    || !is_cluster_secret(name)
-                    || name == bramble_protocol::ACME_DNS
-                    || name.starts_with(bramble_protocol::backup::SECRETS_PREFIX))
-        }
+        HTTPS_CA_SECRET => !has_new_https_ca && !lost.restricted,
+        ACME_ACCOUNT | ACME_ORDERS | FIRST_USER_CODE => false,
+        name if is_contents_secret(name) => false,
+        name if is_for_job(name) => !lost.restricted,
+        name => lost.master || !is_cluster_secret(name),
     });
     let exposed_passwords = store.read(|state| {
-        let users = state.users.iter().filter(|(_, user)| was_master && user.password.is_some());
+        let users = state.users.iter().filter(|(_, user)| lost.master && user.password.is_some());
         users.map(|(name, _)| name.clone()).collect()
     });
     Ok(RotatedKeys {

@@ -119,12 +119,16 @@ impl Orderer<'_> {
         let stored = self.store.read(|state| stored_account(self.vault, state))?;
         if let Some(stored) = stored.filter(|stored| stored.server == self.server.directory) {
             let builder = Account::builder_with_http(self.client()?);
-            match self.order_as(&builder.from_credentials(stored.account).await?, host, proof).await
-            {
-                Err(error) if error.has_type("accountDoesNotExist") => {
-                    tracing::warn!("the ACME server no longer knows the account, replacing it");
+            let account = builder.from_credentials(stored.account).await?;
+            if self.store.read(|state| state.rotations.exposed.contains(ACME_ACCOUNT)) {
+                deactivate(account).await?;
+            } else {
+                match self.order_as(&account, host, proof).await {
+                    Err(error) if error.has_type("accountDoesNotExist") => {
+                        tracing::warn!("the ACME server no longer knows the account, replacing it");
+                    }
+                    outcome => return outcome,
                 }
-                outcome => return outcome,
             }
         }
         self.order_as(&self.create_account().await?, host, proof).await
@@ -199,6 +203,18 @@ impl Orderer<'_> {
             StoredAccount { server: server.directory.clone(), account: credentials, first_server };
         self.vault.put(ACME_ACCOUNT, &Secret::new(serde_json::to_vec(&stored)?)).await?;
         Ok(account)
+    }
+}
+
+/// Whoever has an account's key can order certificates with its recent authorizations, and revoke its certificates.
+async fn deactivate(account: Account) -> Result<(), OrderError> {
+    // The account is deactivated already, or has another key.
+    let is_closed = |error: &OrderError| {
+        ["unauthorized", "accountDoesNotExist", "malformed"].iter().any(|name| error.has_type(name))
+    };
+    match account.deactivate().await.map_err(OrderError::from) {
+        Err(error) if !is_closed(&error) => Err(error),
+        _ => Ok(()),
     }
 }
 

@@ -206,7 +206,8 @@ fn remove_other_masters(state: &mut State, keep: &NodeId, index: u64) -> Vec<(No
         state.rotations.outdated.remove(node);
         state.distrust_keys();
         // The tombstone rejects the node's messages if it is powered on again.
-        let record = NodeTombstone { name: name.clone(), master: true, at: state.now };
+        let record =
+            NodeTombstone { name: name.clone(), master: true, restricted: false, at: state.now };
         state.removed.insert(node.clone(), record);
         let agent_id: AgentId = node.agent();
         let command = Command::SetReachable { agent_id, reachable: false };

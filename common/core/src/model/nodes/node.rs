@@ -58,6 +58,8 @@ pub struct NodeTombstone {
     pub name: String,
     /// Whether it was a master.
     pub master: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restricted: bool,
     pub at: Time,
 }
 

@@ -13,7 +13,7 @@ pub struct Rotations {
     pub retired_cas: Vec<RetiredCa>,
     /// The members that have not stored the current CA yet.
     pub outdated: BTreeSet<NodeId>,
-    /// The secrets with ACME certificates whose keys a lost node had.
+    /// The secrets with ACME certificates, or the ACME account, whose keys a lost node had.
     pub exposed: BTreeSet<String>,
 }
 

@@ -59,7 +59,8 @@ fn removing_a_node_ends_its_membership_and_rotates_the_token() {
         let removed = Event::NodeRemoved { node_id: NodeId::new(id), name: format!("pi-{id}") };
         assert_eq!(events, [Event::TokenRotated, removed]);
         assert!(!state.nodes.contains_key(&NodeId::new(id)));
-        let tombstone = NodeTombstone { name: format!("pi-{id}"), master: due, at: Time(5) };
+        let tombstone =
+            NodeTombstone { name: format!("pi-{id}"), master: due, restricted: false, at: Time(5) };
         assert_eq!(state.removed, [(NodeId::new(id), tombstone)].into());
         let cluster = state.cluster.as_ref().expect("the cluster is bootstrapped");
         assert_eq!(cluster.rotation_due, due, "{id}");
@@ -131,7 +132,12 @@ fn removing_a_node_deletes_its_agent_state() {
 fn tombstones_are_pruned_oldest_first() {
     let mut state = three_nodes();
     for n in 0..REMOVED_MAX {
-        let removed = NodeTombstone { name: "x".into(), master: false, at: Time(u64::from(n) + 1) };
+        let removed = NodeTombstone {
+            name: "x".into(),
+            master: false,
+            restricted: false,
+            at: Time(u64::from(n) + 1),
+        };
         state.removed.insert(NodeId::new(format!("n{n}")), removed);
     }
     state.now = Time(1 << 40);
