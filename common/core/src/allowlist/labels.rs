@@ -20,9 +20,7 @@ const ALLOWED: &[&str] = &[
     "BRAMBLE_OMIT_ENV",
     "BRAMBLE_SECRET_FILES",
     "BRAMBLE_REPLICATION",
-    "BRAMBLE_BACKUP_COMMAND",
     "BRAMBLE_BACKUP_COPY",
-    "BRAMBLE_BACKUP_PAUSE_LIMIT",
     "BRAMBLE_PLACE_WITH",
     "BRAMBLE_PLACE_APART",
     "BRAMBLE_NETWORK_OF",
@@ -90,5 +88,16 @@ fn is_allowed(name: &str) -> bool {
 fn every_label_has_a_decision() {
     let others =
         crate::model::LABELS.iter().map(|label| label.name).filter(|name| !ALLOWED.contains(name));
-    assert_eq!(Vec::from_iter(others), ["BRAMBLE_FRAMEWORK", "BRAMBLE_CLUSTER_ADDRESS"]);
+    let mut others = Vec::from_iter(others);
+    others.sort_unstable();
+    // The first two can make the whole cluster's backup partial.
+    assert_eq!(
+        others,
+        [
+            "BRAMBLE_BACKUP_COMMAND",
+            "BRAMBLE_BACKUP_PAUSE_LIMIT",
+            "BRAMBLE_CLUSTER_ADDRESS",
+            "BRAMBLE_FRAMEWORK"
+        ]
+    );
 }

@@ -160,7 +160,7 @@ impl Review<'_> {
             && app.policy().network_owner().is_none()
             && !app.joins_networks()
         {
-            self.need("networks", Kind::Network.of("bridge"));
+            self.need("networks (without a named network)", Kind::Network.of("bridge"));
         }
         app.attachments().iter().for_each(|attachment| self.network(&attachment.network));
     }

@@ -116,6 +116,7 @@ async fn each_refusal_names_the_grant_that_ends_it() {
         ("secret:wiki/key", secret("/wiki/key")),
         ("hostname:wiki.test", label("HAPROXY_0_VHOST", "Wiki.test")),
         ("hostname:*.shop.test", label("HAPROXY_0_VHOST", "*.shop.test")),
+        ("label:BRAMBLE_BACKUP_COMMAND", label("BRAMBLE_BACKUP_COMMAND", "false")),
         ("label:BRAMBLE_LATER", label("BRAMBLE_LATER", "true")),
         ("image:private.test/wiki", image("private.test/wiki:1")),
         ("image:files.bramble.invalid/wiki", image("files.bramble.invalid/wiki:1")),

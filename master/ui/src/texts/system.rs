@@ -34,7 +34,7 @@ texts! {
     release_url: "URL of the release", "릴리스 URL", "发行版的 URL", "リリースの URL";
     release_url_hint: "Leave it empty if you copy the release to the directory bramble on the boot partition.", "릴리스를 부트 파티션의 bramble 디렉터리에 복사한다면 비워 두세요.", "如果将发行版复制到启动分区的 bramble 目录，请留空。", "リリースをブートパーティションの bramble ディレクトリにコピーする場合は空のままにします。";
     restricted_agent: "Restricted agent", "제한된 에이전트", "受限代理", "制限付きエージェント";
-    restricted_agent_hint: "This token admits one node within 24 hours. The node runs and serves only what you give it with bramble node set.", "이 토큰은 24시간 안에 노드 하나를 허용합니다. 노드는 bramble node set으로 지정한 것만 실행하고 제공합니다.", "此令牌可在 24 小时内加入一个节点。该节点只运行和提供通过 bramble node set 指定的内容。", "このトークンで 24 時間以内に 1 台のノードが参加できます。ノードは bramble node set で指定したものだけを実行、提供します。";
+    restricted_agent_hint: "This token admits one node within 24 hours. Set it as token in that node's bramble.toml. The node runs and serves only what you give it with bramble node set.", "이 토큰은 24시간 안에 노드 하나를 허용합니다. 해당 노드의 bramble.toml에 token으로 설정하세요. 노드는 bramble node set으로 지정한 것만 실행하고 제공합니다.", "此令牌可在 24 小时内加入一个节点。请在该节点的 bramble.toml 中将其设为 token。该节点只运行和提供通过 bramble node set 指定的内容。", "このトークンで 24 時間以内に 1 台のノードが参加できます。そのノードの bramble.toml に token として設定してください。ノードは bramble node set で指定したものだけを実行、提供します。";
     saved_logs: "Logs of the last failure and shutdown", "마지막 장애 및 종료 로그", "上次故障和关机的日志", "前回の障害とシャットダウンのログ";
     shut_down: "Shut down", "종료", "关机", "シャットダウン";
     shut_down_all: "Shut down all nodes", "모든 노드 종료", "关闭所有节点", "すべてのノードをシャットダウン";

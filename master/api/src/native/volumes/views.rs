@@ -222,6 +222,9 @@ pub(crate) fn recorded(
     only: Option<&VolumeId>,
 ) -> BTreeMap<Key, VolumeView> {
     let (book, now) = (&call.api().leader_state.volumes, call.api().store.date());
+    // A user can see a granted volume without the apps that use it.
+    let mounted = |state: &State| BTreeSet::from_iter(state.apps_by_volume().into_keys().cloned());
+    let in_use = call.api_override.as_ref().map(|_| call.shared.api.store.read(mounted));
     call.api().store.read(|state| {
         let (mut views, mut users) = (reserved_volumes(state), state.apps_by_volume());
         let bound = only.map_or(Bound::Unbounded, Bound::Included);
@@ -234,8 +237,8 @@ pub(crate) fn recorded(
             view.users = users.remove(id).into_iter().flatten().map(name).collect();
             if volume.instance_of.is_none() {
                 (view.app, view.kept_until) = (view.users.first().cloned(), None);
-                view.state =
-                    if view.users.is_empty() { VolumeState::Kept } else { VolumeState::Used };
+                let is_used = !view.users.is_empty() || in_use.iter().any(|ids| ids.contains(id));
+                view.state = if is_used { VolumeState::Used } else { VolumeState::Kept };
             }
             book.read(|reports| {
                 Context { state, reports, voters: book.voters(), now }.describe(id, volume, view);
