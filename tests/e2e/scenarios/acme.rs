@@ -294,11 +294,11 @@ fn the_certificates_of_a_lost_node_are_ordered_again() {
 }
 
 #[e2e(full)]
-fn the_account_of_a_lost_master_is_replaced() {
+fn the_account_is_replaced_if_a_lost_node_was_once_a_master() {
     let (node, _servers) = start(LONG_S);
     deploy(&node, "shop.example.com", None);
     wait_for_acme(&node, "shop.example.com");
-    let (token, root) = (node.succeeds(&["token"]), node.root().join("second"));
+    let (token, root) = (node.succeeds(&["token"]), node.root().join("earlier"));
     let mut second = Server::command(&node, &bramble_tests::bramble().display().to_string());
     second.args([
         "master",
@@ -311,11 +311,16 @@ fn the_account_of_a_lost_master_is_replaced() {
     ]);
     second.args(["--http", "127.0.0.1:8081", "--quic", "0.0.0.0:0"]);
     second.arg("--data-dir").arg(root.join("data")).arg("--run-dir").arg(root.join("run"));
-    let _second =
+    let second =
         Server::start(&node, second, &root.with_extension("log"), "http://127.0.0.1:8081/ping");
     eventually("its join", || node.succeeds(&["node", "masters"]).contains("second").then_some(()));
+    node.succeeds(&["node", "rm", "second", "--yes"]);
+    drop(second);
+    drop(node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]));
+    let removal = node.succeeds(&["node", "rm", "second", "--yes"]);
+    let printed_id = removal.split(['(', ')']).nth(1).expect("an ID");
     let before = orders(&node);
-    node.succeeds(&["node", "rm", "second", "--lost", "--yes"]);
+    node.succeeds(&["node", "rm", printed_id, "--lost", "--yes"]);
     eventually("another order", || (orders(&node) > before).then_some(()));
     let log = fs::read_to_string(node.root().join("pebble.out")).expect("a log");
     let earlier = log.rsplit_once("Added order").expect("an order").0;

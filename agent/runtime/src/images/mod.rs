@@ -74,8 +74,8 @@ pub enum ImageError {
     #[error("{}; {others} ({})", registry.reason(), registry.advice())]
     Unavailable { registry: Box<ImageError>, others: String },
     #[error(
-        "the task gets the cluster's own secrets, but this node's copy of {reference} is neither from its registry nor \
-         the one that an administrator loaded last ({cause}). An administrator can load it with `bramble image load`"
+        "an administrator must load {reference} with `bramble image load`: the task gets the cluster's own secrets, and \
+         this node's copy is neither from its registry nor the one loaded last ({cause})"
     )]
     UnknownOrigin { reference: String, cause: String },
     #[error("the copy would leave the disk nearly full")]

@@ -63,7 +63,9 @@ pub(crate) async fn rotate_keys(
         ));
     }
     let mut report = match lost {
-        Some(node) => replace_https_keys(call, &node).await?,
+        Some(node) => {
+            replace_https_keys(call, &store.read(|state| with_earlier_roles(state, node))).await?
+        }
         None => RotatedKeys::default(),
     };
     let connected = call.api().streams.connected();
@@ -81,6 +83,15 @@ pub(crate) async fn rotate_keys(
         state.rotations.outdated.iter().map(name).collect()
     });
     Ok(reply::json(StatusCode::OK, &report))
+}
+
+/// A host that has rejoined under its name, as a VPS does when it becomes restricted, may have lost its earlier keys too.
+fn with_earlier_roles(state: &State, mut lost: NodeTombstone) -> NodeTombstone {
+    for earlier in state.removed.values().filter(|earlier| earlier.name == lost.name) {
+        lost.master |= earlier.master;
+        lost.restricted &= earlier.restricted;
+    }
+    lost
 }
 
 /// An agent has no CA key, but its certificates stay valid for as long as clients trust their CA. A restricted

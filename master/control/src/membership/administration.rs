@@ -172,13 +172,17 @@ impl Administration {
         }
     }
 
-    /// Returns the most recently removed node with this name or id.
+    /// Returns the most recently removed node with this name, or with an ID that starts as `node rm` prints it.
     fn removed(&self, name: &str) -> Option<RemovedNode> {
+        const PREFIX_CHARS_MIN: usize = 8;
+        let has_id = |id: &NodeId| {
+            id.as_str() == name || (name.len() >= PREFIX_CHARS_MIN && id.as_str().starts_with(name))
+        };
         self.store.read(|state| {
             let (id, removed) = state
                 .removed
                 .iter()
-                .filter(|(id, removed)| id.as_str() == name || removed.name == name)
+                .filter(|(id, removed)| has_id(id) || removed.name == name)
                 .max_by_key(|(_, removed)| removed.at)?;
             let NodeTombstone { name, master, .. } = removed.clone();
             Some(RemovedNode { id: id.to_string(), name, master, tasks: 0 })
