@@ -33,6 +33,7 @@ pub async fn https_ca(store: &Store, vault: &Vault) -> Result<(u64, HttpsCa), Ht
         let version = state.secrets.get(HTTPS_CA_SECRET).map(|secret| secret.version);
         (version.unwrap_or_default(), vault.open(state, HTTPS_CA_SECRET))
     };
+    let _one_at_a_time = vault.https_ca_creation.lock().await;
     let (mut version, mut found) = store.read(find);
     if let Ok(None) = found {
         generate_https_ca(store, vault).await?;
@@ -137,4 +138,24 @@ fn api_addresses(cluster_address: Option<Ipv4Addr>) -> Vec<IpAddr> {
 
 fn is_link_local(ip: Ipv6Addr) -> bool {
     ip.is_unicast_link_local()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::MemoryLog;
+    use bramble_net::NodeKey;
+    use tokio::sync::Semaphore;
+
+    #[tokio::test]
+    async fn concurrent_callers_get_the_same_new_ca() {
+        let store = Arc::new(Store::new(State::default()));
+        let log = Arc::new(MemoryLog::new(store.clone()));
+        let vault = Vault::new(&NodeKey::generate().unwrap(), store.clone(), log.clone());
+        log.gate.forget_permits(Semaphore::MAX_PERMITS);
+        let commit = async { log.gate.add_permits(100) };
+        let (first, second, ()) =
+            tokio::join!(https_ca(&store, &vault), https_ca(&store, &vault), commit);
+        assert_eq!([first.unwrap().0, second.unwrap().0], [1, 1]);
+    }
 }

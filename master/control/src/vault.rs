@@ -53,6 +53,8 @@ pub struct Vault {
     cached: Mutex<Option<DecryptedKey>>,
     /// Held while the data key is created, so that concurrent requests do not create two keys.
     key_creation: tokio::sync::Mutex<()>,
+    /// The same for the HTTPS CA, which the first user's request and the first certificates need at once.
+    pub(crate) https_ca_creation: tokio::sync::Mutex<()>,
 }
 
 /// The decrypted data key.
@@ -90,6 +92,7 @@ impl Vault {
             propose,
             cached: Mutex::default(),
             key_creation: tokio::sync::Mutex::default(),
+            https_ca_creation: tokio::sync::Mutex::default(),
         }
     }
 
