@@ -2,8 +2,8 @@
 //!
 //! Parses `sha256:<hex>` and provides a hashing reader. Does not access the file system.
 
+use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use std::fmt;
 use std::io::{self, Read};
 use std::str::FromStr;
@@ -30,11 +30,7 @@ pub enum DigestError {
 impl Digest {
     /// Computes the digest of bytes in memory.
     pub fn of(bytes: &[u8]) -> Digest {
-        Digest(hex::encode(Sha256::digest(bytes)))
-    }
-
-    pub(crate) fn from_hasher(hasher: Sha256) -> Digest {
-        Digest(hex::encode(hasher.finalize()))
+        Digest(hex::encode(ring::digest::digest(&SHA256, bytes)))
     }
 
     /// The 64 lower-case hexadecimal digits, safe as a file name.
@@ -90,20 +86,38 @@ impl fmt::Debug for Digest {
     }
 }
 
+/// Computes a digest in steps. Unlike sha2, ring uses the SHA instructions of ARM CPUs.
+#[derive(Clone)]
+pub(crate) struct Hasher(Context);
+
+impl Hasher {
+    pub(crate) fn new() -> Self {
+        Self(Context::new(&SHA256))
+    }
+
+    pub(crate) fn update(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    pub(crate) fn finish(self) -> Digest {
+        Digest(hex::encode(self.0.finish()))
+    }
+}
+
 /// Hashes and counts everything that is read through it.
 pub(crate) struct HashingReader<R> {
     inner: R,
-    hasher: Sha256,
+    hasher: Hasher,
     bytes: u64,
 }
 
 impl<R: Read> HashingReader<R> {
     pub(crate) fn new(inner: R) -> Self {
-        HashingReader { inner, hasher: Sha256::new(), bytes: 0 }
+        HashingReader { inner, hasher: Hasher::new(), bytes: 0 }
     }
 
     pub(crate) fn finish(self) -> (Digest, u64) {
-        (Digest::from_hasher(self.hasher), self.bytes)
+        (self.hasher.finish(), self.bytes)
     }
 }
 

@@ -4,11 +4,10 @@
 //! Their content is trusted only once the digest of the whole blob matches.
 
 use super::{BlobWriter, Object, Staged, Store, StoreError, children, failed, remove_any};
-use crate::digest::Digest;
+use crate::digest::{Digest, Hasher};
 use crate::writeback::Submitted;
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
-use sha2::{Digest as _, Sha256};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -62,13 +61,13 @@ impl Partial {
         let emptied = file.set_len(0).and_then(|()| io::Seek::rewind(&mut file));
         emptied.map_err(failed("failed to truncate", &path))?;
         let writer =
-            BlobWriter { file, path, hasher: Sha256::new(), size: 0, submitted: Submitted(0) };
+            BlobWriter { file, path, hasher: Hasher::new(), size: 0, submitted: Submitted(0) };
         Ok(Partial { writer, resumed: false, lock: self.lock })
     }
 
     /// Returns the digest of the content written so far.
     pub(crate) fn digest(&self) -> Digest {
-        Digest::from_hasher(self.writer.hasher.clone())
+        self.writer.hasher.clone().finish()
     }
 
     /// Finishes writing. The file stays in `partial/` until it is published.
@@ -98,8 +97,8 @@ fn lock(path: &Path) -> Result<File, StoreError> {
 }
 
 /// Hashes a file to its end, and leaves the cursor there.
-fn hash(file: &mut File) -> io::Result<(Sha256, u64)> {
-    let (mut hasher, mut size) = (Sha256::new(), 0);
+fn hash(file: &mut File) -> io::Result<(Hasher, u64)> {
+    let (mut hasher, mut size) = (Hasher::new(), 0);
     let mut buffer = vec![0; READ_BUFFER_BYTES];
     loop {
         match file.read(&mut buffer) {

@@ -6,12 +6,11 @@
 use super::{Image, Object, Store, StoreError, failed};
 use crate::budget::Budget;
 use crate::decompress::decompressed;
-use crate::digest::{Digest, HashingReader};
+use crate::digest::{Digest, Hasher, HashingReader};
 use crate::tarstream::TarStream;
 use crate::unpack::{UnpackError, Unpacked, unpack_layer};
 use crate::writeback::Submitted;
 use parking_lot::Mutex;
-use sha2::{Digest as _, Sha256};
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -79,7 +78,7 @@ impl Session {
     pub(crate) fn stage(&self) -> Result<BlobWriter, StoreError> {
         let path = self.new_path("blob");
         let file = File::create_new(&path).map_err(failed("failed to create", &path))?;
-        Ok(BlobWriter { file, path, hasher: Sha256::new(), size: 0, submitted: Submitted(0) })
+        Ok(BlobWriter { file, path, hasher: Hasher::new(), size: 0, submitted: Submitted(0) })
     }
 
     pub(crate) fn stage_bytes(&self, bytes: &[u8]) -> Result<Staged, StoreError> {
@@ -206,7 +205,7 @@ impl Session {
 pub(crate) struct BlobWriter {
     pub(super) file: File,
     pub(super) path: PathBuf,
-    pub(super) hasher: Sha256,
+    pub(super) hasher: Hasher,
     pub(super) size: u64,
     pub(super) submitted: Submitted,
 }
@@ -223,7 +222,7 @@ impl BlobWriter {
     }
 
     pub(crate) fn finish(self) -> Staged {
-        Staged { path: self.path, digest: Digest::from_hasher(self.hasher), size: self.size }
+        Staged { path: self.path, digest: self.hasher.finish(), size: self.size }
     }
 }
 
