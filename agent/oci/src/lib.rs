@@ -14,6 +14,7 @@ mod import;
 mod layout;
 mod model;
 mod platform;
+mod read_ahead;
 mod reference;
 mod registry;
 pub(crate) mod rootdir;

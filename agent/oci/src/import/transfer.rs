@@ -138,7 +138,7 @@ async fn continue_from<S: BlobSource>(
     let (chunks, mut received) = mpsc::channel::<Bytes>(QUEUED_CHUNKS_MAX);
     let writing = async_session.run_blocking(move |session| {
         while let Some(chunk) = received.blocking_recv() {
-            partial.writer().write(&chunk, session.budget())?;
+            partial.write(&chunk, session.budget())?;
         }
         Ok::<_, ImportError>(partial)
     });

@@ -13,9 +13,10 @@ use crate::model::{
 };
 use crate::platform::Platform;
 use crate::reference::ImageReference;
-use crate::store::{AsyncSession, Image, Layer, Session, Staged, StoreError};
-use futures_util::stream::{StreamExt, TryStreamExt};
+use crate::store::{AsyncSession, Image, Layer, Partial, Session, Staged, StagedLayer, StoreError};
+use futures_util::{StreamExt, TryFutureExt, TryStreamExt};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Maximum layers of one image that are fetched or unpacked concurrently.
@@ -79,17 +80,21 @@ impl Pull {
         let layers: Vec<_> = pairs
             .map(|(number, (diff_id, descriptor))| {
                 let step = format!("{reference}: layer {} of {count}", number + 1);
-                self.layer(diff_id, descriptor, step, progress)
+                let layer = self.layer(diff_id, descriptor, step, progress);
+                layer.map_ok(move |layer| (number, layer))
             })
             .collect();
-        let layers: Result<Vec<Layer>, PullError> =
-            futures_util::stream::iter(layers).buffered(CONCURRENT_LAYERS).try_collect().await;
+        // In any order, so that a large layer does not hold back the later ones.
+        let layers: Result<BTreeMap<usize, Layer>, PullError> = futures_util::stream::iter(layers)
+            .buffer_unordered(CONCURRENT_LAYERS)
+            .try_collect()
+            .await;
         if let Err(PullError::Store(error)) = &layers
             && error.is_out_of_space()
         {
             self.give_up_space(&resolved, error.exceeds_budget()).await?;
         }
-        let layers = layers?;
+        let layers: Vec<Layer> = layers?.into_values().collect();
         let image = Image {
             reference,
             digest: resolved.digest,
@@ -278,19 +283,20 @@ impl Pull {
             progress(format!("{step} already exists"));
             return Ok(layer(bytes));
         }
-        let staged = if let Some(path) = stored_blob {
-            Staged { path, digest: descriptor.digest.clone(), size: descriptor.size }
+        let (staged, staged_layer) = if let Some(path) = stored_blob {
+            progress(format!("{step}: unpacking"));
+            (Staged { path, digest: descriptor.digest.clone(), size: descriptor.size }, None)
         } else {
-            progress(format!("{step}: pulling {:.1} MB", descriptor.size as f64 / 1e6));
-            fetch_blob(self, descriptor, &format!("layer {} of {}", descriptor.digest, self.name))
-                .await?
+            Box::pin(self.download(diff_id, descriptor, &step, progress)).await?
         };
-        progress(format!("{step}: unpacking"));
         let layer_id = diff_id.clone();
         let work = move |session: &Session| {
             // The closure holds the lock, so that unpacking can finish even if the pull is dropped.
             let _held = guard;
-            let unpacked = session.unpack(&staged.path, &layer_id)?;
+            let unpacked = match staged_layer {
+                Some(layer) => session.publish_layer(layer)?,
+                None => session.unpack(&staged.path, &layer_id)?,
+            };
             session.publish_blob(&staged)?;
             Ok(unpacked)
         };
@@ -299,6 +305,35 @@ impl Pull {
             progress(format!("{step}: {note}"));
         }
         Ok(layer(unpacked.bytes))
+    }
+
+    /// Downloads and verifies a blob, and unpacks it as it arrives. Without a layer in the result, the
+    /// caller must unpack the blob.
+    async fn download(
+        &self,
+        diff_id: &Digest,
+        descriptor: &Descriptor,
+        step: &str,
+        progress: Progress<'_>,
+    ) -> Result<(Staged, Option<StagedLayer>), PullError> {
+        let (diff_id, blob, size) = (diff_id.clone(), descriptor.digest.clone(), descriptor.size);
+        progress(format!("{step}: pulling {:.1} MB", size as f64 / 1e6));
+        let description = format!("layer {blob} of {}", self.name);
+        let open = move |session: &Session| {
+            let mut partial = Partial::open(session.store(), &blob)?;
+            Ok((partial.follow(size)?, partial))
+        };
+        let (growing, partial) = self.work(open).await?;
+        let fetch = fetch_blob(self, partial, descriptor, &description)
+            .inspect_ok(|_| progress(format!("{step}: unpacking")));
+        let unpack = self.work(move |session| {
+            match growing.map(|archive| session.stage_layer(archive, &diff_id)).transpose() {
+                Err(error) if error.is_out_of_space() => Err(error.into()),
+                // Any other error may be caused by a download that is corrupt or has started over.
+                staged => Ok(staged.ok().flatten()),
+            }
+        });
+        tokio::try_join!(fetch, unpack)
     }
 
     async fn commit(&self, image: Image, documents: Vec<Vec<u8>>) -> Result<Image, PullError> {

@@ -53,6 +53,8 @@ enum Failure {
     /// Sends ten bytes of the requested range.
     Cut,
     Forbidden,
+    /// Sends everything, although a range was requested.
+    IgnoredRange,
     /// Sends half and then nothing more, without closing the connection.
     Stall,
 }
@@ -152,6 +154,7 @@ impl FakeRegistry {
                 reply.headers_mut().insert("retry-after", after.parse().unwrap());
                 reply
             }
+            Some(Failure::IgnoredRange) => reply(StatusCode::OK, data.clone()),
             Some(Failure::Forbidden) => reply(StatusCode::FORBIDDEN, ""),
             Some(failure @ (Failure::Half | Failure::Cut)) => {
                 let from =
@@ -590,4 +593,49 @@ async fn a_rate_limit_holds_for_later_pulls() {
     let error = attempts(&fake, &Fixture::new(), 5).await.unwrap_err();
     assert!(matches!(error, PullError::BackingOff { .. }), "{error}");
     assert_eq!(fake.count("/v2/"), 1);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn layers_unpack_during_their_download_and_do_not_wait_for_earlier_ones() {
+    require_root();
+    let large = Tar::new().file("early", "1").file("large", "x".repeat(1 << 20)).done();
+    let stalled = format!("library/app/blobs/{}", Digest::of(&large));
+    let small = (0..5).map(|number| Tar::new().file(&format!("small{number}"), "1").done());
+    let image =
+        TestImage::new(&Platform::host().architecture, [large].into_iter().chain(small).collect());
+    let mut members = Members::new();
+    let entry = image_blobs(&mut members, &image, plain);
+    let members = serve(&members, &[("latest", entry["digest"].as_str().unwrap())]);
+    let fake =
+        FakeRegistry::start(Access::Anonymous, &members, &[(&stalled, &[Failure::Stall])]).await;
+    let fixture = Fixture::new();
+    let exists = |pattern: &str| {
+        let find = format!("ls {}/{pattern}", fixture.store.root().display());
+        std::process::Command::new("sh").args(["-c", &find]).output().unwrap().status.success()
+    };
+    let observe = async {
+        while !(exists("tmp/*/*/early") && exists("layers/*/small4")) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        assert!(!exists("layers/*/early"), "an unverified layer is in the store");
+    };
+    tokio::select! {
+        result = fixture.pull(&fake, false, "") => panic!("{result:?}"),
+        () = observe => {}
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn a_download_that_starts_over_is_unpacked_again() {
+    require_root();
+    let (members, _, layer) = sample(plain);
+    let failures = [(&*layer, &[Failure::Half, Failure::IgnoredRange][..])];
+    let fake = FakeRegistry::start(Access::Anonymous, &members, &failures).await;
+    let fixture = Fixture::new();
+    let image = fixture.pull(&fake, false, "").await.unwrap();
+    let lower = &fixture.store.layer_dirs(&image)[1];
+    assert_eq!(std::fs::read(lower.join("etc/kept")).unwrap(), b"kept");
+    assert_eq!(fake.count(&layer), 2);
 }

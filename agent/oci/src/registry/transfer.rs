@@ -142,12 +142,10 @@ pub(super) async fn fetch_config(
 /// Downloads the rest of a layer, and verifies it against its descriptor.
 pub(super) async fn fetch_blob(
     pull: &Pull,
+    mut partial: Partial,
     descriptor: &Descriptor,
     description: &str,
 ) -> Result<Staged, PullError> {
-    let digest = descriptor.digest.clone();
-    let mut partial =
-        pull.work(move |session| Ok(Partial::open(session.store(), &digest)?)).await?;
     partial = download(pull, partial, descriptor, description).await?;
     // A power cut or another node may have left wrong bytes.
     if partial.is_resumed() && partial.digest() != descriptor.digest {
@@ -220,7 +218,7 @@ async fn copy(
     let mut bytes = writer.size();
     let writing = pull.work(move |session| {
         while let Some(chunk) = received.blocking_recv() {
-            writer.writer().write(&chunk, session.budget())?;
+            writer.write(&chunk, session.budget())?;
         }
         Ok(writer)
     });

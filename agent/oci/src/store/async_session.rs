@@ -5,7 +5,7 @@
 
 use super::{Session, Store, StoreError};
 use std::sync::Arc;
-use tokio::sync::RwLock;
+use tokio::sync::watch;
 
 /// The runtime is shutting down, and the work was not done.
 pub(crate) struct Stopped;
@@ -13,8 +13,9 @@ pub(crate) struct Stopped;
 #[derive(Clone)]
 pub(crate) struct AsyncSession {
     session: Arc<Session>,
-    /// Each blocking operation holds a read lock, so taking the write lock waits for all of them.
-    busy: Arc<RwLock<()>>,
+    /// Each blocking operation holds a receiver. With a lock, a waiting caller would delay new
+    /// operations, on which a running one may depend.
+    busy: watch::Sender<()>,
 }
 
 impl AsyncSession {
@@ -24,7 +25,7 @@ impl AsyncSession {
     {
         let store = Arc::clone(store);
         let session = blocking(move || Ok::<_, E>(Arc::new(Session::begin(&store)?))).await?;
-        Ok(AsyncSession { session, busy: Arc::default() })
+        Ok(AsyncSession { session, busy: watch::Sender::new(()) })
     }
 
     pub(crate) fn session(&self) -> &Session {
@@ -40,7 +41,7 @@ impl AsyncSession {
         T: Send + 'static,
         E: From<Stopped> + Send + 'static,
     {
-        let guard = Arc::clone(&self.busy).read_owned().await;
+        let guard = self.busy.subscribe();
         let session = Arc::clone(&self.session);
         blocking(move || {
             let result = work(&session);
@@ -53,7 +54,7 @@ impl AsyncSession {
 
     /// Waits for all outstanding work to finish.
     pub(crate) async fn idle(&self) {
-        drop(self.busy.write().await);
+        self.busy.closed().await;
     }
 
     /// Waits for outstanding work, then removes uncommitted content.

@@ -19,6 +19,7 @@
 mod async_session;
 mod documents;
 mod gc;
+mod growing;
 mod implied;
 mod index;
 mod links;
@@ -31,7 +32,7 @@ pub use implied::DirectoryOwner;
 pub use index::{Image, Layer};
 pub(crate) use partial::Partial;
 pub use parts::{Blob, LayerPart, Parts};
-pub(crate) use session::{BlobWriter, Session, Staged};
+pub(crate) use session::{BlobWriter, Session, Staged, StagedLayer};
 
 use super::budget::{Budget, BudgetError};
 use super::digest::Digest;

@@ -3,7 +3,9 @@
 //!
 //! Their content is trusted only once the digest of the whole blob matches.
 
+use super::growing::{GrowingFile, Growth, follow};
 use super::{BlobWriter, Object, Staged, Store, StoreError, children, failed, remove_any};
+use crate::budget::Budget;
 use crate::digest::{Digest, Hasher};
 use crate::writeback::Submitted;
 use rustix::fs::FlockOperation;
@@ -31,6 +33,7 @@ pub(crate) struct Partial {
     resumed: bool,
     /// Opened separately, because copies of the writer's descriptor outlive it while the disk is busy.
     lock: File,
+    growth: Option<Growth>,
 }
 
 impl Partial {
@@ -40,11 +43,24 @@ impl Partial {
         let (lock, mut file) = (lock(&path)?, open(&path)?);
         let (hasher, size) = hash(&mut file).map_err(failed("failed to read", &path))?;
         let writer = BlobWriter { file, path, hasher, size, submitted: Submitted(size) };
-        Ok(Partial { writer, resumed: size > 0, lock })
+        Ok(Partial { writer, resumed: size > 0, lock, growth: None })
     }
 
-    pub(crate) fn writer(&mut self) -> &mut BlobWriter {
-        &mut self.writer
+    pub(crate) fn write(&mut self, bytes: &[u8], budget: &Budget) -> Result<(), StoreError> {
+        self.writer.write(bytes, budget)?;
+        self.growth.iter().for_each(|growth| growth.report(self.writer.size));
+        Ok(())
+    }
+
+    /// Returns a reader of the bytes as they arrive. A resumed transfer has none, so that failing
+    /// attempts do not unpack the same bytes again and again.
+    pub(crate) fn follow(&mut self, total_bytes: u64) -> Result<Option<GrowingFile>, StoreError> {
+        if self.resumed {
+            return Ok(None);
+        }
+        let (growth, reader) = follow(open(&self.writer.path)?, total_bytes);
+        self.growth = Some(growth);
+        Ok(Some(reader))
     }
 
     pub(crate) fn size(&self) -> u64 {
@@ -57,12 +73,13 @@ impl Partial {
 
     /// Truncates the file to restart the transfer.
     pub(crate) fn restart(self) -> Result<Partial, StoreError> {
+        drop(self.growth);
         let BlobWriter { mut file, path, .. } = self.writer;
         let emptied = file.set_len(0).and_then(|()| io::Seek::rewind(&mut file));
         emptied.map_err(failed("failed to truncate", &path))?;
         let writer =
             BlobWriter { file, path, hasher: Hasher::new(), size: 0, submitted: Submitted(0) };
-        Ok(Partial { writer, resumed: false, lock: self.lock })
+        Ok(Partial { writer, resumed: false, lock: self.lock, growth: None })
     }
 
     /// Returns the digest of the content written so far.
@@ -150,10 +167,9 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::budget::Budget;
 
     fn write(partial: &mut Partial, bytes: &[u8]) {
-        partial.writer().write(bytes, &Budget::new(1 << 20, std::path::Path::new("/"))).unwrap();
+        partial.write(bytes, &Budget::new(1 << 20, std::path::Path::new("/"))).unwrap();
     }
 
     #[test]

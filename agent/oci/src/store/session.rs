@@ -7,6 +7,7 @@ use super::{Image, Object, Store, StoreError, failed};
 use crate::budget::Budget;
 use crate::decompress::decompressed;
 use crate::digest::{Digest, Hasher, HashingReader};
+use crate::read_ahead::read_ahead;
 use crate::tarstream::TarStream;
 use crate::unpack::{UnpackError, Unpacked, unpack_layer};
 use crate::writeback::Submitted;
@@ -31,6 +32,13 @@ pub(crate) struct Staged {
     pub path: PathBuf,
     pub digest: Digest,
     pub size: u64,
+}
+
+/// A verified layer in the session's own directory.
+pub(crate) struct StagedLayer {
+    dir: PathBuf,
+    diff_id: Digest,
+    unpacked: Unpacked,
 }
 
 impl Session {
@@ -116,30 +124,62 @@ impl Session {
     /// must hold the layer's claim and lock.
     pub(crate) fn unpack(&self, archive: &Path, diff_id: &Digest) -> Result<Unpacked, StoreError> {
         let file = File::open(archive).map_err(failed("failed to open", archive))?;
-        let reader = decompressed(file)
+        self.publish_layer(self.stage_layer(file, diff_id)?)
+    }
+
+    /// Unpacks a layer archive into the session's directory, and verifies it against `diff_id`.
+    /// Decompression, hashing and writing each have a thread.
+    pub(crate) fn stage_layer(
+        &self,
+        archive: impl Read + Send + 'static,
+        diff_id: &Digest,
+    ) -> Result<StagedLayer, StoreError> {
+        let mut decoder = decompressed(archive)
             .map_err(|source| StoreError::Decompress { diff_id: diff_id.clone(), source })?;
         let dir = self.new_path("layer");
         std::fs::create_dir(&dir).map_err(failed("failed to create directory", &dir))?;
         let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
         std::fs::set_permissions(&dir, mode).map_err(failed("failed to set the mode of", &dir))?;
 
-        let mut tar = TarStream::verified(HashingReader::new(reader));
-        let unpacked = unpack_layer(&mut tar, &dir, &self.budget)
-            .map_err(|source| StoreError::Unpack { diff_id: diff_id.clone(), source })?;
-        let mut hashing = tar.into_inner();
-        self.drain(&mut hashing, diff_id)?;
-        let (actual, _) = hashing.finish();
-        if actual != *diff_id {
-            let description = "unpacked layer".to_owned();
-            return Err(StoreError::DigestMismatch {
-                what: description,
+        let hash_and_write = |plain| {
+            let mut hashing = HashingReader::new(plain);
+            let written = read_ahead(&mut hashing, |tar| self.write_layer(tar, &dir, diff_id))?;
+            Ok((written, hashing.finish().0))
+        };
+        let verified = match read_ahead(&mut decoder, hash_and_write).flatten() {
+            Ok((Ok(_), actual)) if actual != *diff_id => Err(StoreError::DigestMismatch {
+                what: "unpacked layer".to_owned(),
                 expected: diff_id.clone(),
                 actual,
-            });
+            }),
+            Ok((written, _)) => written,
+            Err(error) => Err(failed("failed to start a thread to unpack", &dir)(error)),
+        };
+        if verified.is_err() {
+            let _removed_with_the_session = super::remove_any(&dir);
         }
-        self.store.save_implied(diff_id, &unpacked.implied)?;
-        self.store.save_links(diff_id, &unpacked.lower_layer_links)?;
-        self.store.publish(&dir, &Object::Layer(diff_id.clone()))?;
+        Ok(StagedLayer { unpacked: verified?, dir, diff_id: diff_id.clone() })
+    }
+
+    fn write_layer(
+        &self,
+        tar: impl Read,
+        dir: &Path,
+        diff_id: &Digest,
+    ) -> Result<Unpacked, StoreError> {
+        let mut tar = TarStream::verified(tar);
+        let unpacked = unpack_layer(&mut tar, dir, &self.budget)
+            .map_err(|source| StoreError::Unpack { diff_id: diff_id.clone(), source })?;
+        self.drain(&mut tar.into_inner(), diff_id)?;
+        Ok(unpacked)
+    }
+
+    /// Moves a layer into the store. The caller must hold the layer's claim and lock.
+    pub(crate) fn publish_layer(&self, layer: StagedLayer) -> Result<Unpacked, StoreError> {
+        let StagedLayer { dir, diff_id, unpacked } = layer;
+        self.store.save_implied(&diff_id, &unpacked.implied)?;
+        self.store.save_links(&diff_id, &unpacked.lower_layer_links)?;
+        self.store.publish(&dir, &Object::Layer(diff_id))?;
         Ok(unpacked)
     }
 
