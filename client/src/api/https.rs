@@ -4,7 +4,6 @@ use super::login::fingerprint;
 use bramble_io::{AnyCertificate, certificate_pem};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -31,7 +30,7 @@ pub async fn handshake(stream: TcpStream, ca: &str) -> io::Result<TlsStream<TcpS
 fn verifier_for_ca(ca: CertificateDer<'_>) -> io::Result<AnyNameVerifier> {
     let mut roots = RootCertStore::empty();
     roots.add(ca.into_owned()).map_err(io_error)?;
-    let provider = Arc::new(default_provider());
+    let provider = bramble_io::tls_provider();
     let chain = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build();
     Ok(AnyNameVerifier(chain.map_err(io_error)?))
 }
@@ -81,7 +80,7 @@ pub fn is_fingerprint(certificate: &[u8], expected: &str) -> bool {
 /// # Errors
 /// The TLS handshake fails.
 pub async fn fetch_unverified_ca(stream: TcpStream) -> io::Result<CertificateDer<'static>> {
-    let stream = connect(stream, Arc::new(AnyCertificate(default_provider().into()))).await?;
+    let stream = connect(stream, Arc::new(AnyCertificate(bramble_io::tls_provider()))).await?;
     let last = stream.get_ref().1.peer_certificates().and_then(|chain| chain.last());
     last.map(|last| last.clone().into_owned())
         .ok_or_else(|| io_error("the node presented no CA certificate"))
@@ -92,7 +91,7 @@ async fn connect(
     verifier: Arc<dyn ServerCertVerifier>,
 ) -> io::Result<TlsStream<TcpStream>> {
     let name = ServerName::IpAddress(stream.peer_addr()?.ip().to_canonical().into());
-    let config = ClientConfig::builder_with_provider(default_provider().into())
+    let config = ClientConfig::builder_with_provider(bramble_io::tls_provider())
         .with_safe_default_protocol_versions()
         .map_err(io_error)?
         .dangerous()

@@ -3,6 +3,7 @@
 
 pub mod backup;
 mod certificates;
+mod ciphers;
 pub mod copy;
 pub mod file_list;
 mod frame;
@@ -12,6 +13,7 @@ mod seal;
 pub mod support_bundle;
 
 pub use certificates::{AnyCertificate, certificate_pem};
+pub use ciphers::{FastCipher, tls_provider};
 pub use frame::{
     FrameError, encode_chunked, read_chunked, read_frame, read_frame_within, write_chunked,
     write_frame,

@@ -2,14 +2,13 @@
 //!
 //! The trust store is read at the first TLS handshake, so plain HTTP works on a host without one.
 
-use bramble_io::AnyCertificate;
-use bramble_io::resolve;
+use bramble_io::{AnyCertificate, resolve, tls_provider};
 use parking_lot::Mutex;
 use reqwest::ClientBuilder;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
@@ -36,7 +35,7 @@ pub enum Trust {
 
 /// Returns a client builder to which callers add their timeouts and redirect policy.
 pub fn http_client(trust: Trust) -> ClientBuilder {
-    let provider = Arc::new(ring::default_provider());
+    let provider = tls_provider();
     let verifier: Arc<dyn ServerCertVerifier> = match trust {
         Trust::System => Arc::new(TrustStore::new(&provider, system_roots, Vec::new())),
         Trust::SystemAnd(extra) => Arc::new(TrustStore::new(&provider, system_roots, extra)),
@@ -196,7 +195,7 @@ mod tests {
 
     /// Sends a request from a host without a trust store.
     async fn get(url: &str, extra: Vec<CertificateDer<'static>>) -> reqwest::Result<u16> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = tls_provider();
         let verifier = Arc::new(TrustStore::new(&provider, Vec::new, extra));
         let client = with_verifier(provider, verifier).no_proxy().build()?;
         Ok(client.get(url).send().await?.status().as_u16())

@@ -13,6 +13,7 @@ pub(super) use resolver::server_name;
 use super::pki::certificate::peer_of;
 use super::pki::identity::Identity;
 use bramble_core::model::NodeId;
+use bramble_io::{FastCipher, tls_provider};
 use resolver::CertificateResolver;
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -25,7 +26,7 @@ use rustls::sign::CertifiedKey;
 use rustls::time_provider::TimeProvider;
 use rustls::version::TLS13;
 use rustls::{
-    CertificateError, CipherSuite, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
     SignatureScheme,
 };
 use sha2::{Digest, Sha256};
@@ -91,7 +92,7 @@ impl NodeTrustStore {
 }
 
 fn verify_chain(end_entity: &CertificateDer<'_>, roots: &RootCertStore) -> Result<(), Error> {
-    let algorithms = provider().signature_verification_algorithms;
+    let algorithms = tls_provider().signature_verification_algorithms;
     let parsed = ParsedCertificate::try_from(end_entity)?;
     verify_server_cert_signed_by_trust_anchor(&parsed, roots, &[], verify_at(), algorithms.all)
 }
@@ -117,33 +118,6 @@ impl TimeProvider for FixedClock {
 
 fn verify_at() -> UnixTime {
     UnixTime::since_unix_epoch(Duration::from_secs(VERIFY_AT_UNIX_S))
-}
-
-/// Returns the ring provider, so that no process-wide default is needed. ChaCha20 is preferred on
-/// CPUs without AES instructions (every Pi before the Pi 5), where it is several times faster.
-fn provider() -> Arc<CryptoProvider> {
-    let mut provider = rustls::crypto::ring::default_provider();
-    if !has_aes() {
-        provider
-            .cipher_suites
-            .sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_CHACHA20_POLY1305_SHA256);
-    }
-    Arc::new(provider)
-}
-
-#[cfg(any(target_arch = "x86", target_arch = "x86_64"))]
-fn has_aes() -> bool {
-    std::arch::is_x86_feature_detected!("aes")
-}
-
-#[cfg(target_arch = "aarch64")]
-fn has_aes() -> bool {
-    std::arch::is_aarch64_feature_detected!("aes")
-}
-
-#[cfg(not(any(target_arch = "x86", target_arch = "x86_64", target_arch = "aarch64")))]
-fn has_aes() -> bool {
-    false
 }
 
 fn roots_of(ca: &[u8]) -> Result<RootCertStore, Error> {
@@ -281,7 +255,7 @@ pub(super) fn client_config(
     identity: Option<&Identity>,
     alpn: &[u8],
 ) -> Result<Arc<quinn::crypto::rustls::QuicClientConfig>, TlsError> {
-    let provider = provider();
+    let provider = tls_provider();
     let verifier = Arc::new(ServerVerifier { trust, provider: provider.clone() });
     let builder = rustls::ClientConfig::builder_with_details(provider, Arc::new(FixedClock))
         .with_protocol_versions(&[&TLS13])
@@ -310,7 +284,7 @@ pub(super) fn server_config(
     trust_store: Arc<NodeTrustStore>,
     alpns: &[&[u8]],
 ) -> Result<Arc<quinn::crypto::rustls::QuicServerConfig>, TlsError> {
-    let provider = provider();
+    let provider = tls_provider();
     let current = CertifiedKey::from_der(chain(identity), private_key(identity).into(), &provider);
     let resolver =
         CertificateResolver::new(current.map_err(TlsError::Configure)?, &trust_store.retired);
@@ -320,6 +294,7 @@ pub(super) fn server_config(
         .map_err(TlsError::Configure)?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(resolver));
+    config.ignore_client_order = FastCipher::of_host().overrides_clients();
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.alpn_protocols = alpns.iter().map(|alpn| alpn.to_vec()).collect();

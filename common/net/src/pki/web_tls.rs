@@ -1,8 +1,9 @@
 //! TLS for HTTPS: server configurations.
 
+use bramble_io::FastCipher;
 use parking_lot::RwLock;
 use rustls::ServerConfig;
-use rustls::crypto::ring::{default_provider, sign::any_supported_type};
+use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -44,10 +45,19 @@ pub fn web_server(
     keys: Arc<dyn ResolvesServerCert>,
     protocols: &[&[u8]],
 ) -> Result<ServerConfig, WebTlsError> {
-    let config = ServerConfig::builder_with_provider(default_provider().into())
+    web_server_for(FastCipher::of_host(), keys, protocols)
+}
+
+fn web_server_for(
+    cipher: FastCipher,
+    keys: Arc<dyn ResolvesServerCert>,
+    protocols: &[&[u8]],
+) -> Result<ServerConfig, WebTlsError> {
+    let config = ServerConfig::builder_with_provider(cipher.provider())
         .with_safe_default_protocol_versions()?
         .with_no_client_auth();
     let mut config = config.with_cert_resolver(keys);
+    config.ignore_client_order = cipher.overrides_clients();
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     Ok(config)
 }
@@ -94,5 +104,39 @@ impl ResolvesServerCert for HostKeys {
             keys.get(&host).or_else(|| keys.get(&format!("*.{}", host.split_once('.')?.1)))
         });
         by_sni.or_else(|| keys.values().next()).cloned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use FastCipher::{Aes, ChaCha20};
+    use bramble_io::AnyCertificate;
+    use rustls::version::{TLS12, TLS13};
+    use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+    #[tokio::test]
+    async fn chacha20_is_used_if_either_end_lacks_aes() {
+        let issued = rcgen::generate_simple_self_signed(["a.test".into()]).unwrap();
+        let pem = issued.cert.pem() + &issued.signing_key.serialize_pem();
+        let keys = web_server_with(pem.as_bytes()).unwrap().cert_resolver.clone();
+        for version in [&TLS12, &TLS13] {
+            for (client, server) in [(Aes, Aes), (Aes, ChaCha20), (ChaCha20, Aes)] {
+                let config = rustls::ClientConfig::builder_with_provider(client.provider())
+                    .with_protocol_versions(&[version])
+                    .unwrap()
+                    .dangerous()
+                    .with_custom_certificate_verifier(Arc::new(AnyCertificate(client.provider())))
+                    .with_no_client_auth();
+                let acceptor =
+                    TlsAcceptor::from(Arc::new(web_server_for(server, keys.clone(), &[]).unwrap()));
+                let (near, far) = tokio::io::duplex(1 << 16);
+                let connect = TlsConnector::from(Arc::new(config))
+                    .connect("a.test".try_into().unwrap(), near);
+                let (stream, _) = tokio::try_join!(connect, acceptor.accept(far)).unwrap();
+                let suite = format!("{:?}", stream.get_ref().1.negotiated_cipher_suite());
+                assert_eq!(suite.contains("CHACHA20"), client != server, "{suite}");
+            }
+        }
     }
 }
