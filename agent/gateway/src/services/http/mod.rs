@@ -270,6 +270,7 @@ impl HttpProxy {
         });
         let connection = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
+            .max_send_buf_size(pool::RESPONSE_BUFFER_BYTES)
             .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(HEADER_BYTES_MAX as u32)
             .serve_connection(TokioIo::new(stream), service);

@@ -17,6 +17,10 @@ const IDLE_MAX: usize = 64;
 /// Idle time after which a connection is not reused. Many servers close idle connections after 5
 /// seconds, and a request must not race with that close.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most that is read from a task ahead of its client, for each response. It also limits the headers.
+pub(super) const RESPONSE_BUFFER_BYTES: usize = 64 * 1024;
+/// Stalled responses hold their part of a shared connection's window. This has room for 1,024 of them.
+const SHARED_WINDOW_BYTES: u32 = 1024 * RESPONSE_BUFFER_BYTES as u32;
 
 pub(super) type Sender = http1::SendRequest<RequestBody>;
 
@@ -70,6 +74,7 @@ impl Pool {
         let stream = TokioIo::new(TaskStream::connect(server).await?);
         // A proxy must repair these two defects of a response (RFC 9112, sections 5.1 and 5.2).
         let handshake = http1::Builder::new()
+            .max_buf_size(RESPONSE_BUFFER_BYTES)
             .allow_spaces_after_header_name_in_responses(true)
             .allow_obsolete_multiline_headers_in_responses(true)
             .handshake(stream);
@@ -100,7 +105,11 @@ impl Pool {
             return Ok(sender);
         }
         let stream = TokioIo::new(TaskStream::connect(server).await?);
-        let builder = http2::Builder::new(TokioExecutor::new()).timer(TokioTimer::new()).clone();
+        let mut builder = http2::Builder::new(TokioExecutor::new());
+        builder
+            .timer(TokioTimer::new())
+            .initial_stream_window_size(RESPONSE_BUFFER_BYTES as u32)
+            .initial_connection_window_size(SHARED_WINDOW_BYTES);
         let (mut sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
         tokio::spawn(connection);
         sender.ready().await.map_err(io::Error::other)?;
