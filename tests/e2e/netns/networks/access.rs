@@ -12,6 +12,7 @@ const CLIENT: usize = 2;
 const SCRIPT: &[u8] = br#"#!/bin/sh
 case $PATH_INFO:$HTTP_COOKIE in
 /auth:ann) printf 'Remote-User: ann\r\nRemote-Other: x\r\n\r\nOK' ;;
+/auth:token) printf 'Remote-User: %s\r\n\r\nOK' "$HTTP_REMOTE_GROUPS" ;;
 /auth:*) printf 'Status: 302 Found\r\nLocation: /login?%s,%s,%s\r\n\r\n' $HTTP_X_FORWARDED_METHOD $HTTP_X_FORWARDED_HOST $HTTP_X_FORWARDED_URI ;;
 *) printf '\r\n'; env ;;
 esac
@@ -91,6 +92,9 @@ fn forward_authentication_fails_closed_and_the_oldest_app_keeps_its_route() {
     let identity: Vec<&str> =
         admitted.lines().filter(|line| line.starts_with("HTTP_REMOTE")).collect();
     assert_eq!(identity, ["HTTP_REMOTE_USER=ann"]);
+    // The server gets the headers that are removed for the app, and the port that a router has forwarded.
+    response(&cluster, &format!("-H 'Cookie: token' {url}"), "HTTP_REMOTE_USER=admins");
+    response(&cluster, &url.replace("wiki.test", "wiki.test:8443"), "/login?GET,wiki.test:8443,");
     let port =
         &node.get("/v2/apps/shop/wiki")["app"]["container"]["portMappings"][0]["servicePort"];
     response(&cluster, &format!("{address}:{port}"), "Failed to connect");

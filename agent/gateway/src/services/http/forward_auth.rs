@@ -32,12 +32,14 @@ impl HttpProxy {
         parts: &mut Parts,
         origin: &Origin,
     ) -> Option<Response<ResponseBody>> {
+        // The server may need a header that it also sets, such as `Authorization`.
+        let question = question(auth, parts, origin);
         let forged: Vec<HeaderName> =
             parts.headers.keys().filter(|name| auth.is_identity(name.as_str())).cloned().collect();
         for name in forged {
             parts.headers.remove(name);
         }
-        let response = match server.zip(question(auth, parts, origin)) {
+        let response = match server.zip(question) {
             Some((server, question)) => {
                 self.fetch(server, &question, origin, RESPONSE_TIMEOUT).await
             }
@@ -92,7 +94,11 @@ fn question(auth: &ForwardAuth, original: &Parts, origin: &Origin) -> Option<Par
         parts.headers.remove(name);
     }
     // The server must judge the host that the route has matched, whatever a proxy has named.
-    let host = headers::host(&original.uri, &original.headers)?;
+    let mut host = headers::host(&original.uri, &original.headers)?;
+    // The server builds its redirects from this, so it needs the port that the client used.
+    if let Some(port) = headers::authority(&original.uri, &original.headers)?.port_u16() {
+        host = format!("{host}:{port}");
+    }
     let uri = original.uri.path_and_query().map_or("/", |path| path.as_str());
     let own = auth.port.map_or_else(|| auth.host.clone(), |port| format!("{}:{port}", auth.host));
     for (name, value) in [

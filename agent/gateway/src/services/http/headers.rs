@@ -24,12 +24,14 @@ const HSTS: HeaderValue = HeaderValue::from_static("max-age=15768000");
 
 /// Returns the request's host in lowercase and without the port.
 pub(super) fn host(uri: &Uri, headers: &HeaderMap) -> Option<String> {
-    let authority = match uri.authority() {
-        Some(authority) => authority.clone(),
-        None => headers.get(HOST)?.to_str().ok()?.parse::<Authority>().ok()?,
-    };
+    let authority = authority(uri, headers)?;
     let host = authority.host().trim_end_matches('.');
     (!host.is_empty()).then(|| host.to_ascii_lowercase())
+}
+
+/// Returns the host and port as the client sent them.
+pub(super) fn authority(uri: &Uri, headers: &HeaderMap) -> Option<Authority> {
+    uri.authority().cloned().or_else(|| headers.get(HOST)?.to_str().ok()?.parse().ok())
 }
 
 /// Returns why the `Host` header makes a request invalid (RFC 9112, section 3.2). `host` is the
