@@ -28,6 +28,7 @@ use std::path::{Path, PathBuf};
 /// Runs the command described in `exec_dir` with this process's standard streams; returns the
 /// command's exit code.
 pub fn exec_main(exec_dir: &Path) -> i32 {
+    let _only_frees_the_mount = std::env::set_current_dir("/");
     match run(exec_dir) {
         Ok(code) => code,
         Err(e) => {

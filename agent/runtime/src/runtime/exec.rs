@@ -135,7 +135,8 @@ impl ExecLauncher<'_> {
 
     fn command(&self, dir: &Path) -> Command {
         let mut command = Command::new(self.executable);
-        command.arg("exec-in").arg(dir).env_clear().current_dir("/").kill_on_drop(true);
+        // As for an executor, `current_dir` would make a static binary fork instead of using posix_spawn.
+        command.arg("exec-in").arg(dir).env_clear().kill_on_drop(true);
         command
     }
 
