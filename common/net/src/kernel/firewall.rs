@@ -4,6 +4,7 @@
 //! provides for overriding its own FORWARD policy.
 
 use crate::kernel::nft::{generation, output_of};
+use crate::kernel::nft_content::{OWN_PREFIX, foreign_fingerprint};
 use crate::kernel::overlay::ALL_INTERFACES;
 use bramble_core::model::{HostAlert, HostAlertKind};
 use serde_json::Value;
@@ -85,6 +86,8 @@ pub struct Firewall {
     chains: Vec<Chain>,
     /// When the chains were read, and the nftables generation at that time.
     last_read: Option<(Instant, Option<u32>)>,
+    /// The fingerprint of the rules that nft last listed.
+    listed: Option<u64>,
 }
 
 impl Firewall {
@@ -97,7 +100,17 @@ impl Firewall {
         }) {
             return false;
         }
-        self.chains = read_nftables().await;
+        // Most changes are to bramble's own tables, and do not justify a run of nft.
+        let fingerprint = foreign_fingerprint().ok();
+        if fingerprint.is_some() && fingerprint == self.listed {
+            self.chains.retain(|chain| chain.table != LEGACY_TABLE);
+        } else {
+            let (chains, is_complete) = read_nftables().await;
+            // The listing may be newer than the fingerprint.
+            self.listed =
+                fingerprint.filter(|_| is_complete && fingerprint == foreign_fingerprint().ok());
+            self.chains = chains;
+        }
         self.chains.extend(read_legacy().await);
         self.last_read = Some((Instant::now(), current_generation));
         true
@@ -274,24 +287,26 @@ fn allow_command(chain: &Chain, path: Path, bridge: &str) -> String {
     }
 }
 
-async fn nft_list(arguments: &[&str]) -> Vec<Chain> {
-    let output = output_of("nft", &[&["--json", "--terse", "list"], arguments].concat()).await;
-    let listing = output.and_then(|output| serde_json::from_slice(&output).ok());
-    parse_nftables(&listing.unwrap_or_default())
+async fn nft_list(arguments: &[&str]) -> Option<Vec<Chain>> {
+    let output = output_of("nft", &[&["--json", "--terse", "list"], arguments].concat()).await?;
+    Some(parse_nftables(&serde_json::from_slice(&output).unwrap_or_default()))
 }
 
 /// Reads the tables that can filter IPv4. bramble's own tables are skipped because they may be
-/// large.
-async fn read_nftables() -> Vec<Chain> {
-    let filters = nft_list(&["chains"]).await.into_iter().filter(|chain| chain.hook.is_some());
+/// large. Also returns whether nft has listed all of them.
+async fn read_nftables() -> (Vec<Chain>, bool) {
+    let Some(all) = nft_list(&["chains"]).await else { return (Vec::new(), false) };
+    let filters = all.into_iter().filter(|chain| chain.hook.is_some());
     let tables: BTreeSet<String> = filters.map(|chain| chain.table).collect();
-    let mut chains = Vec::new();
+    let (mut chains, mut is_complete) = (Vec::new(), true);
     for (family, name) in tables.iter().filter_map(|table| table.split_once(' ')) {
-        if ["ip", "inet"].contains(&family) && !name.starts_with("bramble_") {
-            chains.extend(nft_list(&["table", family, name]).await);
+        if ["ip", "inet"].contains(&family) && !name.starts_with(OWN_PREFIX) {
+            let table = nft_list(&["table", family, name]).await;
+            is_complete &= table.is_some();
+            chains.extend(table.into_iter().flatten());
         }
     }
-    chains
+    (chains, is_complete)
 }
 
 fn parse_nftables(listing: &Value) -> Vec<Chain> {
@@ -412,7 +427,7 @@ mod tests {
     use serde_json::json;
 
     fn commands(chains: Vec<Chain>) -> Vec<String> {
-        let alerts = Firewall { chains, last_read: None }.alerts("bramble0");
+        let alerts = Firewall { chains, ..Firewall::default() }.alerts("bramble0");
         alerts.into_iter().map(|alert| alert.command).collect()
     }
 
@@ -464,7 +479,7 @@ mod tests {
         ]);
         let firewall = |items: &[Value]| Firewall {
             chains: parse_nftables(&json!({"nftables": items})),
-            last_read: None,
+            ..Firewall::default()
         };
         assert_eq!(firewall(&items).alerts(ALL_INTERFACES), []);
         assert!(

@@ -1,6 +1,7 @@
-//! Hashes the content of an nftables table, as the kernel lists it.
+//! Hashes the content of nftables tables, as the kernel lists it.
 
 use super::nft::{Message, attribute, attributes, request, split_table};
+use nix::libc::{NFPROTO_INET, NFPROTO_IPV4};
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
@@ -9,6 +10,11 @@ use std::io;
 const TABLE: u16 = 1;
 const SET_NAME: u16 = 2;
 const SET_ELEMENTS: u16 = 3;
+const CHAIN_COUNTERS: u16 = 8;
+const RULE_EXPRESSIONS: u16 = 4;
+const EXPRESSION_NAME: u16 = 1;
+/// The prefix of bramble's own tables.
+pub(super) const OWN_PREFIX: &str = "bramble_";
 /// The prefix of anonymous sets, which cannot change without their rule.
 const ANONYMOUS_PREFIX: &[u8] = b"__";
 
@@ -55,4 +61,42 @@ pub fn fingerprint(table: &str) -> io::Result<u64> {
         sets.push(set.to_vec());
     }
     Ok(hash((own, list(Message::Chain)?, list(Message::Rule)?, sets, elements)))
+}
+
+/// Returns a hash of the chains and rules that other programs have for IPv4, without their counters.
+///
+/// # Errors
+/// A netlink request fails.
+pub(super) fn foreign_fingerprint() -> io::Result<u64> {
+    let is_foreign = |object: &&Vec<u8>| {
+        value(object, TABLE).is_some_and(|name| !name.starts_with(OWN_PREFIX.as_bytes()))
+    };
+    let mut hasher = DefaultHasher::new();
+    for family in [NFPROTO_IPV4, NFPROTO_INET] {
+        family.hash(&mut hasher);
+        for chain in request(Message::Chain, family, &[], true)?.iter().filter(is_foreign) {
+            let stable = attributes(chain).filter(|(kind, _)| *kind != CHAIN_COUNTERS);
+            stable.for_each(|attribute| attribute.hash(&mut hasher));
+        }
+        for table in request(Message::Table, family, &[], true)?.iter().filter(is_foreign) {
+            table.hash(&mut hasher);
+            let filter = attribute(TABLE, value(table, TABLE).unwrap_or_default())?;
+            for rule in request(Message::Rule, family, &filter, true)?.iter().filter(is_foreign) {
+                hash_rule(rule, &mut hasher);
+            }
+        }
+    }
+    Ok(hasher.finish())
+}
+
+fn hash_rule(rule: &[u8], hasher: &mut DefaultHasher) {
+    for (kind, content) in attributes(rule) {
+        if kind != RULE_EXPRESSIONS {
+            (kind, content).hash(hasher);
+            continue;
+        }
+        attributes(content)
+            .filter(|(_, expression)| value(expression, EXPRESSION_NAME) != Some(b"counter\0"))
+            .for_each(|expression| expression.hash(hasher));
+    }
 }
