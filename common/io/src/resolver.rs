@@ -1,6 +1,8 @@
 //! Resolves host names for every part of bramble.
 
 #[cfg(target_os = "linux")]
+mod dns;
+#[cfg(target_os = "linux")]
 mod linux;
 
 #[cfg(target_os = "linux")]

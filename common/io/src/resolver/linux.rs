@@ -4,13 +4,9 @@
 //! static binary that was linked against another glibc. Both configuration files are read for each
 //! lookup, so changes take effect immediately.
 
-use super::{RESOLV_CONF, ResolveError};
+use super::{RESOLV_CONF, ResolveError, dns};
 use futures_util::future::select_ok;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
-use hickory_resolver::TokioResolver;
-use hickory_resolver::config::{LookupIpStrategy, ResolveHosts, ResolverConfig, ResolverOpts};
-use hickory_resolver::net::NetError;
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::system_conf::parse_resolv_conf;
 use mdns_sd::{HostnameResolutionEvent, ServiceDaemon};
 use std::collections::BTreeSet;
@@ -24,11 +20,6 @@ const MDNS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for an IPv4 address after a response without one. avahi answers over IPv6 with
 /// AAAA records only, and servers often allow only the LAN's IPv4 range.
 const IPV4_GRACE: Duration = Duration::from_millis(500);
-/// Total timeout across all DNS servers and search domains. It is shorter than the connect timeout
-/// of HTTP clients, so that their errors identify DNS as the cause.
-const DNS_TIMEOUT: Duration = Duration::from_secs(8);
-/// Timeout for one query. It leaves time to try a second server.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub async fn lookup(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
     let read =
@@ -46,7 +37,7 @@ pub async fn lookup(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
                 // hickory drops the address's interface when it chooses the port itself.
                 config.1.os_port_selection |= source.is_some();
             }
-            query_dns(host, config).await
+            dns::query(host, config, !has_option(&text, "no-aaaa")).await
         };
         addresses = if normalized(host).ends_with(".local") {
             // Some networks serve `.local` from unicast DNS.
@@ -59,6 +50,11 @@ pub async fn lookup(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
         };
     }
     Ok(addresses)
+}
+
+fn has_option(resolv_conf: &str, option: &str) -> bool {
+    let lines = resolv_conf.lines().filter_map(|line| line.trim().strip_prefix("options"));
+    lines.flat_map(str::split_whitespace).any(|word| word == option)
 }
 
 /// Returns the interface of a server such as `fe80::1%eth0`, which the parser drops.
@@ -104,28 +100,6 @@ fn static_addresses(host: &str, hosts_file: &str) -> Vec<IpAddr> {
         return vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
     }
     addresses
-}
-
-async fn query_dns(
-    host: &str,
-    (config, mut options): (ResolverConfig, ResolverOpts),
-) -> Result<Vec<IpAddr>, ResolveError> {
-    let failed = |error: NetError| match error {
-        NetError::Timeout | NetError::NoConnections | NetError::Io(_) => {
-            ResolveError::NoResponse(host.into())
-        }
-        error if error.is_no_records_found() => ResolveError::NotFound(host.into()),
-        error => ResolveError::Failed { host: host.into(), reason: error.to_string() },
-    };
-    options.ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
-    options.use_hosts_file = ResolveHosts::Never;
-    options.timeout = options.timeout.min(QUERY_TIMEOUT);
-    let builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
-    let resolver = builder.with_options(options).build().map_err(failed)?;
-    let lookup = tokio::time::timeout(DNS_TIMEOUT, resolver.lookup_ip(host)).await;
-    let lookup = lookup.unwrap_or(Err(NetError::Timeout)).map_err(failed)?;
-    let addresses: Vec<IpAddr> = lookup.iter().collect();
-    if addresses.is_empty() { Err(ResolveError::NotFound(host.into())) } else { Ok(addresses) }
 }
 
 /// Stops the daemon's thread when the lookup ends or is cancelled.
