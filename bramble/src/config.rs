@@ -226,8 +226,8 @@ impl Settings {
                 own.insert(setting.name, value.into());
             }
         }
-        let has_no_effect =
-            |name: &&&str| name.starts_with("acme-") && **name != table::ACME_DNS_TIMEOUT.name;
+        let durations = [table::ACME_DNS_TIMEOUT.name, table::ACME_DNS_DELAY.name];
+        let has_no_effect = |name: &&&str| name.starts_with("acme-") && !durations.contains(name);
         if let Some(name) =
             own.keys().find(has_no_effect).filter(|_| !own.contains_key(table::ACME.name))
         {

@@ -30,7 +30,7 @@ use bramble_protocol::ACME_ORDERS;
 use bramble_protocol::native::HostCertificate;
 use bramble_protocol::{acme_certificate_secret, timestamp};
 use certificate::{Need, StoredCertificate};
-use history::History;
+use history::{History, RATE_LIMIT_BACKOFF};
 use order::{OrderError, Orderer};
 use problems::Orders;
 use std::collections::BTreeMap;
@@ -52,7 +52,13 @@ impl AcmeServer {
     fn history_key(&self, state: &State) -> String {
         let ca_file = self.ca_file.as_ref().map(|path| path.display().to_string());
         let dns = self.dns.as_ref().map(|dns| {
-            format!("{} {:?} {:?}", dns.provider.revision(state), dns.servers, dns.timeout)
+            format!(
+                "{} {:?} {:?} {:?}",
+                dns.provider.revision(state),
+                dns.servers,
+                dns.timeout,
+                dns.delay
+            )
         });
         let parts = [Some(self.directory.clone()), self.email.clone(), ca_file, dns];
         parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
@@ -300,15 +306,16 @@ impl Acme {
     /// The history cannot be stored.
     async fn attempt(&self, server: &AcmeServer, host: &str, need: Need) -> Result<(), VaultError> {
         let key = self.history_key(server);
+        let failures = self.store.read(|state| self.history(state)).failures(&key, host);
         // The attempt counts as failed until it succeeds, so a leader that crashes during every
         // order still backs off.
         self.update_history(|history, now| history.begin(&key, host, now)).await?;
         self.set_storage_error(None);
         let (dispatcher, store, vault) = (&*self.dispatcher, &*self.store, &*self.vault);
-        let ordered = Box::pin(
-            Orderer { server, dispatcher, store, vault, propose: &*self.propose }.order(host),
-        )
-        .await;
+        let (propose, retry_after) = (&*self.propose, &client::RetryAfter::default());
+        let orderer = Orderer { server, dispatcher, store, vault, propose, failures, retry_after };
+        let ordered = Box::pin(orderer.order(host)).await;
+        let requested = *retry_after.lock();
         let was_issued = ordered.is_ok();
         let stored = async {
             let pem = ordered?;
@@ -330,7 +337,8 @@ impl Acme {
             match &outcome {
                 Ok(()) => history.succeed(&key, host),
                 Err(error) => {
-                    history.fail(&key, host, &error.to_string(), error.is_rate_limit(), now)
+                    let pause = requested.or(error.is_rate_limit().then_some(RATE_LIMIT_BACKOFF));
+                    history.fail(&key, host, &error.to_string(), pause.unwrap_or_default(), now)
                 }
             }
         })

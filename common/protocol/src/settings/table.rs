@@ -141,8 +141,12 @@ settings! {
         /// Comma-separated DNS servers, as `HOST` or `HOST:PORT`, that must have the challenge's record before the
         /// ACME server is asked to check it. The default is the zone's name servers.
         ACME_DNS_SERVERS = "acme-dns-servers", "", Masters, Value("SERVERS") => list -> Vec<String>;
-        /// How long a DNS-01 challenge's record may take to reach the DNS servers.
+        /// How long a DNS-01 challenge's record may take to reach the DNS servers. The ACME server is then asked
+        /// anyway.
         ACME_DNS_TIMEOUT = "acme-dns-timeout", "10m", Masters, Value("DURATION") => timeout -> Duration;
+        /// The pause before and after the check of a DNS-01 challenge's record, for providers whose other sites
+        /// get it later. It doubles with each failed order, up to 5 minutes.
+        ACME_DNS_DELAY = "acme-dns-delay", "10s", Masters, Value("DURATION") => timeout_or_zero -> Duration;
         /// A CA certificate file for verifying the ACME server, if the host does not trust it. It must exist on every
         /// master.
         ACME_AUTHORITY = "acme-authority", "", Masters, Value("FILE") => optional_path -> Option<PathBuf>;

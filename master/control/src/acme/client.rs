@@ -2,13 +2,16 @@
 
 use bramble_net::{Trust, http_client};
 use bytes::Bytes;
-use http::Request;
+use http::header::{DATE, RETRY_AFTER};
+use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 
@@ -23,11 +26,14 @@ pub(super) enum ClientError {
     Make(#[from] reqwest::Error),
 }
 
-pub(super) struct Client(reqwest::Client);
+/// The delay that the server's latest refusal has asked for.
+pub(super) type RetryAfter = Arc<Mutex<Option<Duration>>>;
+
+pub(super) struct Client(reqwest::Client, RetryAfter);
 
 impl Client {
     /// Creates a client that trusts the system CAs and the CA in the file `ca_file`.
-    pub fn new(ca_file: Option<&Path>) -> Result<Client, ClientError> {
+    pub fn new(ca_file: Option<&Path>, retry_after: RetryAfter) -> Result<Client, ClientError> {
         let mut extra = Vec::new();
         if let Some(path) = ca_file {
             let result = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
@@ -36,7 +42,10 @@ impl Client {
                 source: source.into(),
             })?;
         }
-        Ok(Client(http_client(Trust::SystemAnd(extra)).timeout(REQUEST_TIMEOUT).build()?))
+        Ok(Client(
+            http_client(Trust::SystemAnd(extra)).timeout(REQUEST_TIMEOUT).build()?,
+            retry_after,
+        ))
     }
 }
 
@@ -45,7 +54,7 @@ impl HttpClient for Client {
         &self,
         request: Request<BodyWrapper<Bytes>>,
     ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
-        let client = self.0.clone();
+        let (client, retry_after) = (self.0.clone(), self.1.clone());
         Box::pin(async move {
             let (parts, body) = request.into_parts();
             let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
@@ -54,10 +63,21 @@ impl HttpClient for Client {
             let response = client.execute(request.map_err(to_error)?).await.map_err(to_error)?;
             let response: http::Response<reqwest::Body> = response.into();
             let (parts, body) = response.into_parts();
+            if !parts.status.is_success() {
+                *retry_after.lock() = requested_delay(&parts.headers);
+            }
             let body = body.collect().await.map_err(to_error)?.to_bytes();
             Ok(BytesResponse::from(http::Response::from_parts(parts, Full::new(body))))
         })
     }
+}
+
+/// A date is compared with the server's own clock, because this node's may be wrong.
+fn requested_delay(headers: &HeaderMap) -> Option<Duration> {
+    let text = |name| Some(headers.get(name)?.to_str().ok()?.trim());
+    let date = |name| httpdate::parse_http_date(text(name)?).ok();
+    let seconds = text(RETRY_AFTER)?.parse().ok().map(Duration::from_secs);
+    seconds.or_else(|| date(RETRY_AFTER)?.duration_since(date(DATE)?).ok())
 }
 
 /// Formats an error with its chain of causes, because only the root cause is informative.
@@ -69,4 +89,21 @@ pub(super) fn describe(error: &reqwest::Error) -> String {
         cause = next.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_delay_is_read_as_seconds_or_as_a_date() {
+        let delay = |text: &str| {
+            let headers = [(RETRY_AFTER, text), (DATE, "Mon, 04 Jan 2027 08:00:00 GMT")];
+            let headers = headers.map(|(name, value)| (name, value.parse().unwrap()));
+            requested_delay(&HeaderMap::from_iter(headers))
+        };
+        assert_eq!(delay("90"), Some(Duration::from_secs(90)));
+        assert_eq!(delay("Mon, 04 Jan 2027 11:00:00 GMT"), Some(Duration::from_secs(3 * 3600)));
+        assert_eq!(delay("soon"), None);
+    }
 }

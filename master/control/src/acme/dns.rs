@@ -32,9 +32,9 @@ pub(super) struct Proof {
 
 impl Proof {
     /// Follows a CNAME, by which a zone delegates its challenges to another.
-    pub async fn new(host: &str, value: String) -> Result<Self, String> {
+    pub async fn new(host: &str, value: String, servers: &[String]) -> Result<Self, String> {
         let name = Name::from_ascii(format!("_acme-challenge.{}.", host.trim_start_matches("*.")));
-        let name = query::canonical_name(name.map_err(|error| error.to_string())?).await;
+        let name = query::canonical_name(name.map_err(|error| error.to_string())?, servers).await;
         Ok(Self { host: host.into(), name, value })
     }
 
@@ -65,6 +65,7 @@ pub(super) struct Solver<'a> {
     pub store: &'a Store,
     pub vault: &'a Vault,
     pub propose: &'a dyn Propose,
+    pub delay: Duration,
 }
 
 impl Solver<'_> {
@@ -80,8 +81,11 @@ impl Solver<'_> {
         Ok(text.trim().into())
     }
 
-    /// Adds the record to those with the same name, and returns once the ACME server can see it.
-    pub async fn publish(&self, proof: &Proof) -> Result<(), String> {
+    /// Adds the record to those with the same name, and returns once the ACME server should see it.
+    ///
+    /// The check is only advice, because a cache or a firewall may hide a record that the ACME server can see.
+    /// If it fails, the reason is returned to explain a failed challenge.
+    pub async fn publish(&self, proof: &Proof) -> Result<Option<String>, String> {
         let servers = match &self.settings.provider {
             DnsProvider::Rfc2136(server) => {
                 Rfc2136::new(server, &self.credentials()?, self.store)?.add(proof).await?
@@ -93,22 +97,36 @@ impl Solver<'_> {
                 job::run(self, name, "present", proof).await.map(|()| Vec::new())?
             }
         };
-        let servers = match (self.settings.servers.clone(), servers) {
-            (configured, _) if !configured.is_empty() => configured,
-            (_, of_provider) if !of_provider.is_empty() => of_provider,
-            _ => query::name_servers(&proof.name).await?,
+        // A query that comes too early makes a cache remember that the record is missing.
+        sleep(self.delay).await;
+        let check = async {
+            let servers = match (self.settings.servers.clone(), servers) {
+                (configured, _) if !configured.is_empty() => configured,
+                (_, of_provider) if !of_provider.is_empty() => of_provider,
+                _ => query::name_servers(&proof.name).await?,
+            };
+            self.wait(servers, proof).await
         };
-        self.wait(servers, proof).await
+        let doubt = check.await.err();
+        if let Some(reason) = &doubt {
+            tracing::warn!(
+                reason,
+                "failed to verify the TXT record, asking the ACME server anyway"
+            );
+        }
+        // An anycast address leads to the nearest site only, but the ACME server asks from several regions.
+        sleep(self.delay).await;
+        Ok(doubt)
     }
 
     /// Asks the authoritative servers, because the resolver of a home network often overrides the zone.
     async fn wait(&self, mut servers: Vec<String>, proof: &Proof) -> Result<(), String> {
         let deadline = Instant::now() + self.settings.timeout;
         while let Some(server) = servers.last() {
-            match query::has_record(server, proof).await {
-                Ok(true) => _ = servers.pop(),
+            match query::lacks_record(server, proof).await {
+                Ok(false) => _ = servers.pop(),
                 _ if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
-                Ok(false) => {
+                Ok(true) => {
                     let (name, seconds) = (proof.record_name(), self.settings.timeout.as_secs());
                     return Err(format!(
                         "{server} still lacks the TXT record {name} after {seconds} s; raise acme-dns-timeout if it is slow"

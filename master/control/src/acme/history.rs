@@ -15,15 +15,15 @@ const HOUR_MS: u64 = 60 * MINUTE_MS;
 const BACKOFF_MIN_MS: u64 = MINUTE_MS;
 const BACKOFF_FACTOR: u64 = 5;
 const BACKOFF_MAX_MS: u64 = 24 * HOUR_MS;
-/// Minimum backoff after the server reports a rate limit.
-const RATE_LIMIT_BACKOFF_MS: u64 = HOUR_MS;
+/// Minimum backoff after a rate limit for which the server names no delay.
+pub(super) const RATE_LIMIT_BACKOFF: Duration = Duration::from_secs(3600);
 /// How long an order is remembered.
 const WINDOW_MS: u64 = 7 * 24 * HOUR_MS;
 /// Maximum number of certificates per host and window, apart from regular renewals. Let's Encrypt
 /// allows five.
 const ISSUED_MAX: usize = 4;
 /// Maximum length of a stored error.
-const ERROR_CHARS_MAX: usize = 400;
+const ERROR_CHARS_MAX: usize = 500;
 
 /// The records by server settings and host.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -96,6 +96,10 @@ impl History {
         self.0.entry(server.into()).or_default().entry(host.into()).or_default()
     }
 
+    pub fn failures(&self, server: &str, host: &str) -> u32 {
+        self.get(server, host).map_or(0, |record| record.failures)
+    }
+
     pub fn last_attempt(&self, server: &str, host: &str) -> Option<u64> {
         self.get(server, host).map(|record| record.attempted_at)
     }
@@ -142,9 +146,10 @@ impl History {
         (record.failures, record.retry_at, record.error) = (0, 0, None);
     }
 
-    pub fn fail(&mut self, server: &str, host: &str, error: &str, rate_limited: bool, now: Time) {
+    /// Records a failure, after which the server wants no order for `pause`.
+    pub fn fail(&mut self, server: &str, host: &str, error: &str, pause: Duration, now: Time) {
         let record = self.entry(server, host);
-        let minimum = if rate_limited { RATE_LIMIT_BACKOFF_MS } else { 0 };
+        let minimum = pause.as_secs().saturating_mul(1000).min(WINDOW_MS);
         record.retry_at = now.0.saturating_add(record.backoff_ms().max(minimum));
         record.error = Some(error.chars().take(ERROR_CHARS_MAX).collect());
     }
@@ -174,13 +179,19 @@ mod tests {
 
     #[test]
     fn failed_and_interrupted_orders_back_off_across_restarts() {
-        let failed =
-            week_of_orders(DUE, |history, now| history.fail(SERVER, HOST, "no", false, now));
+        let failed = week_of_orders(DUE, |history, now| {
+            history.fail(SERVER, HOST, "no", Duration::ZERO, now)
+        });
         assert_eq!(failed[..8], [0, 1, 6, 31, 156, 781, 2221, 3661]);
         assert_eq!(week_of_orders(DUE, |_, _| {}), failed);
-        let limited =
-            week_of_orders(DUE, |history, now| history.fail(SERVER, HOST, "no", true, now));
+        let limited = week_of_orders(DUE, |history, now| {
+            history.fail(SERVER, HOST, "no", RATE_LIMIT_BACKOFF, now)
+        });
         assert_eq!(limited[..3], [0, 60, 120]);
+        let two_days = Duration::from_secs(48 * 3600);
+        let told =
+            week_of_orders(DUE, |history, now| history.fail(SERVER, HOST, "no", two_days, now));
+        assert_eq!(told, [0, 2880, 5760, 8640]);
     }
 
     #[test]
@@ -191,7 +202,7 @@ mod tests {
         });
         let not_stored = week_of_orders(DUE, |history, now| {
             history.count_issued(SERVER, HOST, now);
-            history.fail(SERVER, HOST, "too many secrets", false, now);
+            history.fail(SERVER, HOST, "too many secrets", Duration::ZERO, now);
         });
         assert_eq!((lost.len(), not_stored.len()), (ISSUED_MAX, ISSUED_MAX));
     }

@@ -1,7 +1,7 @@
 //! One certificate order (RFC 8555), and the account that places it.
 
 use super::AcmeServer;
-use super::client::{Client, ClientError};
+use super::client::{Client, ClientError, RetryAfter};
 use super::dns::{Proof, Solver};
 use crate::dispatcher::Dispatcher;
 use crate::propose::Propose;
@@ -87,13 +87,16 @@ pub(super) struct Orderer<'a> {
     pub store: &'a Store,
     pub vault: &'a Vault,
     pub propose: &'a dyn Propose,
+    /// The number of failed orders for the host since its last certificate.
+    pub failures: u32,
+    pub retry_after: &'a RetryAfter,
 }
 
 impl Orderer<'_> {
     /// Orders a certificate and returns its chain and private key in PEM.
     pub async fn order(&self, host: &str) -> Result<Secret, OrderError> {
         let for_dns =
-            self.server.dns.as_ref().map(|dns| dns.timeout.saturating_add(DNS_PROVIDER_TIMEOUT));
+            self.solver().map(|dns| dns.settings.timeout + dns.delay * 2 + DNS_PROVIDER_TIMEOUT);
         let mut proof = None;
         let ordered = timeout(
             ORDER_TIMEOUT.saturating_add(for_dns.unwrap_or_default()),
@@ -111,7 +114,8 @@ impl Orderer<'_> {
 
     fn solver(&self) -> Option<Solver<'_>> {
         let Orderer { server, store, vault, propose, .. } = *self;
-        Some(Solver { settings: server.dns.as_ref()?, store, vault, propose })
+        let settings = server.dns.as_ref()?;
+        Some(Solver { settings, store, vault, propose, delay: settings.delay_after(self.failures) })
     }
 
     /// Sets `proof` before it publishes a DNS record, which the caller removes.
@@ -135,7 +139,7 @@ impl Orderer<'_> {
     }
 
     fn client(&self) -> Result<Box<Client>, ClientError> {
-        Client::new(self.server.ca_file.as_deref()).map(Box::new)
+        Client::new(self.server.ca_file.as_deref(), self.retry_after.clone()).map(Box::new)
     }
 
     async fn order_as(
@@ -152,7 +156,7 @@ impl Orderer<'_> {
         let failed = |reason| OrderError::ChallengeFailed(name, reason);
         let names = [Identifier::Dns(host.to_string())];
         let mut order = account.new_order(&NewOrder::new(&names)).await?;
-        let mut authorizations = order.authorizations();
+        let (mut authorizations, mut doubt) = (order.authorizations(), None);
         while let Some(authorization) = authorizations.next().await {
             let mut authorization = authorization?;
             if authorization.status == AuthorizationStatus::Valid {
@@ -161,10 +165,10 @@ impl Orderer<'_> {
             let mut challenge =
                 authorization.challenge(kind.clone()).ok_or(OrderError::NotOffered(name))?;
             if let Some(solver) = self.solver() {
-                let record = Proof::new(host, challenge.key_authorization().dns_value())
-                    .await
-                    .map_err(failed)?;
-                Box::pin(solver.publish(proof.insert(record))).await.map_err(failed)?;
+                let value = challenge.key_authorization().dns_value();
+                let record =
+                    Proof::new(host, value, &solver.settings.servers).await.map_err(failed)?;
+                doubt = Box::pin(solver.publish(proof.insert(record))).await.map_err(failed)?;
             } else {
                 let thumbprint = account.key_thumbprint().to_string();
                 self.dispatcher
@@ -174,10 +178,16 @@ impl Orderer<'_> {
             challenge.set_ready().await?;
         }
         let retry_policy = RetryPolicy::default().timeout(ORDER_TIMEOUT);
-        if order.poll_ready(&retry_policy).await? != OrderStatus::Ready {
+        let reason = match order.poll_ready(&retry_policy).await {
+            Ok(OrderStatus::Ready) => None,
             // The reason is only available after fetching the authorization again.
-            let order = account.order(order.url().to_string()).await?;
-            return Err(failed(challenge_error(order).await));
+            Ok(_) => Some(challenge_error(account.order(order.url().to_string()).await?).await),
+            Err(instant_acme::Error::Api(problem)) if doubt.is_some() => Some(problem.to_string()),
+            Err(error) => return Err(error.into()),
+        };
+        if let Some(reason) = reason {
+            let doubt = doubt.map(|doubt| doubt + ". The ACME server reports: ");
+            return Err(failed(doubt.unwrap_or_default() + &reason));
         }
         let key = order.finalize().await?;
         let chain = order.poll_certificate(&retry_policy).await?;

@@ -2,8 +2,8 @@
 
 use crate::settings::Settings;
 use bramble_protocol::settings::{
-    ACME, ACME_AUTHORITY, ACME_DNS, ACME_DNS_SERVERS, ACME_DNS_TIMEOUT, ACME_HOSTS, ACME_MAIL,
-    InvalidSetting,
+    ACME, ACME_AUTHORITY, ACME_DNS, ACME_DNS_DELAY, ACME_DNS_SERVERS, ACME_DNS_TIMEOUT, ACME_HOSTS,
+    ACME_MAIL, InvalidSetting,
 };
 use rustls::pki_types::ServerName;
 use std::io::Read;
@@ -14,6 +14,7 @@ use std::time::Duration;
 const CLOUDFLARE_API: &str = "https://api.cloudflare.com/client/v4";
 const CA_BYTES_MAX: u64 = 4 << 20;
 const DNS_PORT: u16 = 53;
+const GROWN_DELAY_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// The configured ACME server.
 #[derive(Clone, Debug)]
@@ -37,6 +38,8 @@ pub struct DnsChallenge {
     pub servers: Vec<String>,
     /// How long the record may take to reach them.
     pub timeout: Duration,
+    /// The pause before and after the check in a first order.
+    pub delay: Duration,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +49,14 @@ pub enum DnsProvider {
     /// The URL of the API.
     Cloudflare(String),
     Job(String),
+}
+
+impl DnsChallenge {
+    /// Returns the pause after this many consecutive failures.
+    pub(super) fn delay_after(&self, failures: u32) -> Duration {
+        let grown = self.delay.saturating_mul(2u32.saturating_pow(failures));
+        grown.min(GROWN_DELAY_MAX).max(self.delay)
+    }
 }
 
 impl AcmeServer {
@@ -65,6 +76,7 @@ impl AcmeServer {
                 provider: provider.parse().map_err(|rule: &str| ACME_DNS.invalid(rule))?,
                 servers: servers.collect::<Result<_, _>>()?,
                 timeout: settings.get(ACME_DNS_TIMEOUT),
+                delay: settings.get(ACME_DNS_DELAY),
             })
         });
         let dns = dns.transpose()?;
@@ -148,6 +160,17 @@ pub fn host_error(host: &str) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_delay_grows_with_failures_and_never_shrinks() {
+        let delay = |seconds, failures| {
+            let (delay, provider) = (Duration::from_secs(seconds), DnsProvider::Job("a".into()));
+            let challenge = DnsChallenge { provider, servers: Vec::new(), timeout: delay, delay };
+            challenge.delay_after(failures).as_secs()
+        };
+        assert_eq!([0, 1, 2, 99].map(|failures| delay(10, failures)), [10, 20, 40, 300]);
+        assert_eq!((delay(900, 3), delay(0, 3)), (900, 0));
+    }
 
     #[test]
     fn providers_are_parsed() {

@@ -12,7 +12,8 @@ use std::fs;
 
 const KEY: &str = "hmac-sha256:acme:c2VjcmV0LW9mLXRoZS10ZXN0LXpvbmUtMDEyMzQ1Njc4OQ==";
 /// The name server has another address than the primary, which only the glue record reveals.
-const ZONE: &str = "$TTL 60\n@ SOA ns hostmaster 1 60 60 60 60\n@ NS ns\nns A 127.0.0.2\n_acme-challenge TXT foreign\n";
+const ZONE: &str = "$TTL 60\n@ SOA ns hostmaster 1 60 60 60 60\n@ NS ns\nns A 127.0.0.2\n_acme-challenge TXT foreign\n\
+    _acme-challenge.alias CNAME delegated\n";
 
 /// Starts a node with a DNS provider, the ACME server, and the zone `lab.test`.
 fn start(provider: &str, settings: &[(&str, &str)]) -> (Node, (Process, Server)) {
@@ -34,8 +35,13 @@ fn start(provider: &str, settings: &[(&str, &str)]) -> (Node, (Process, Server))
     eventually("the zone", || zone(&node).contains("foreign").then_some(()));
     let pebble = pebble(&node, LONG_S, "127.0.0.1:5300");
     let ca = root.join("server.pem").display().to_string();
-    let common =
-        [("ACME", DIRECTORY), ("ACME_AUTHORITY", &ca), ("ACME_DNS", provider), ("DNS", "off")];
+    let common = [
+        ("ACME", DIRECTORY),
+        ("ACME_AUTHORITY", &ca),
+        ("ACME_DNS", provider),
+        ("DNS", "off"),
+        ("ACME_DNS_DELAY", "0s"),
+    ];
     for (name, value) in common.iter().chain(settings) {
         node.set_env(&format!("BRAMBLE_{name}"), value);
     }
@@ -104,13 +110,13 @@ fn a_wildcard_from_rfc_2136_covers_routes_and_the_web_ui() {
     curl.arg(node.root().join("root.pem")).arg("https://ui.lab.test:8080/v2/apps");
     succeed(curl);
 
-    // A server that never gets the record fails new orders, and the existing certificates stay in use.
+    // The ACME server can see a record that the leader cannot.
     node.stop(Signal::SIGTERM);
     node.set_env("BRAMBLE_ACME_DNS_SERVERS", "127.0.0.1:5301");
     node.set_env("BRAMBLE_ACME_DNS_TIMEOUT", "1s");
     node.up();
     deploy(&node, "a.b.lab.test", None);
-    node.doctor_reports("the DNS server 127.0.0.1:5301 does not respond");
+    wait_for_acme(&node, "a.b.lab.test");
     wait_for_https(&node, "shop.lab.test", &root);
     assert_cleaned_up(&node);
 }
@@ -158,4 +164,33 @@ fn a_job_publishes_the_record_and_its_failures_are_reported() {
     wait_for_acme(&node, "a.lab.test");
     assert_cleaned_up(&node);
     assert!(certificate(&node, "a.lab.test").unwrap()["problem"].is_null());
+}
+
+#[e2e(full, seconds = 20)]
+fn the_order_waits_for_a_late_record_behind_an_alias() {
+    // The check ends before the record exists, and the host's resolver does not know the alias.
+    let settings = [
+        ("ACME_HOSTS", "alias.lab.test"),
+        ("ACME_DNS_SERVERS", "127.0.0.1:5300"),
+        ("ACME_DNS_TIMEOUT", "1s"),
+        ("ACME_DNS_DELAY", "5s"),
+    ];
+    let (node, _servers) = start("job:hook", &settings);
+    let command = "[ $ACME_ACTION = cleanup ] || echo $ACME_RECORD $ACME_VALUE";
+    let job = json!({"name": "hook", "command": command, "cpus": 0.1, "mem": 64, "retries": 0});
+    assert!(node.api("PUT", "/v1/bramble/jobs/hook", Some(&job.to_string())).status < 300);
+    let value = eventually("the record's value", || {
+        let output = String::from_utf8(node.bramble(&["job", "logs", "hook"]).stdout).ok()?;
+        Some(output.strip_prefix("delegated.lab.test ")?.trim().to_string())
+    });
+    eventually("the end of the check", || {
+        node.log().contains("failed to verify the TXT record").then_some(())
+    });
+    let script = format!(
+        "printf 'server 127.0.0.1 5300\\nzone lab.test\\nadd delegated.lab.test. 60 TXT \"%s\"\\nsend\\n' '{value}' | knsupdate -y {KEY}"
+    );
+    let mut update = node.inside("sh");
+    update.args(["-c", &script]);
+    succeed(update);
+    wait_for_acme(&node, "alias.lab.test");
 }

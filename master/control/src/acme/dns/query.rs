@@ -61,11 +61,15 @@ async fn over_tcp(address: SocketAddr, request: &[u8]) -> io::Result<Message> {
     Message::from_vec(&response).map_err(io::Error::other)
 }
 
-pub(super) async fn ask(server: &str, name: &Name, kind: RecordType) -> Result<Message, String> {
+fn request(name: &Name, kind: RecordType) -> Message {
     let mut request = Message::query();
     request.metadata.recursion_desired = true;
     request.add_query(Query::query(name.clone(), kind));
-    let response = exchange(server, &request).await?;
+    request
+}
+
+pub(super) async fn ask(server: &str, name: &Name, kind: RecordType) -> Result<Message, String> {
+    let response = exchange(server, &request(name, kind)).await?;
     match response.metadata.response_code {
         ResponseCode::NoError | ResponseCode::NXDomain => Ok(response),
         code => Err(format!(
@@ -75,13 +79,14 @@ pub(super) async fn ask(server: &str, name: &Name, kind: RecordType) -> Result<M
     }
 }
 
-/// Returns the records of a name according to the first of the host's DNS servers that responds.
-async fn resolve(name: &Name, kind: RecordType) -> Vec<Record> {
+/// Returns the records of a name according to the first server that responds: of `preferred`, or else of the host.
+async fn resolve(name: &Name, kind: RecordType, preferred: &[String]) -> Vec<Record> {
     let config = tokio::fs::read_to_string("/etc/resolv.conf").await.unwrap_or_default();
     let listed = config
         .lines()
         .filter_map(|line| line.trim().strip_prefix("nameserver")?.split_whitespace().next());
-    for server in listed.filter_map(crate::acme::dns_server).collect::<Vec<_>>() {
+    for server in [preferred, &Vec::from_iter(listed.filter_map(crate::acme::dns_server))].concat()
+    {
         if let Ok(response) = ask(&server, name, kind).await {
             return response.answers.into_iter().filter(|record| record.name == *name).collect();
         }
@@ -90,9 +95,11 @@ async fn resolve(name: &Name, kind: RecordType) -> Vec<Record> {
 }
 
 /// Ignores an alias that merely comes from a wildcard, because the challenge's own record will hide it.
-pub(super) async fn canonical_name(mut name: Name) -> Name {
+pub(super) async fn canonical_name(mut name: Name, servers: &[String]) -> Name {
     let target = async |name: &Name| {
-        resolve(name, RecordType::CNAME).await.into_iter().find_map(|record| match record.data {
+        resolve(name, RecordType::CNAME, servers).await.into_iter().find_map(|record| match record
+            .data
+        {
             RData::CNAME(target) => Some(target.0),
             _ => None,
         })
@@ -120,7 +127,7 @@ pub(super) fn servers_in(records: &[Record]) -> impl Iterator<Item = (&Name, Str
 pub(super) async fn name_servers(name: &Name) -> Result<Vec<String>, String> {
     // The servers of a top-level domain would never have the record.
     for labels in (2..=name.num_labels()).rev() {
-        let records = resolve(&name.trim_to(labels.into()), RecordType::NS).await;
+        let records = resolve(&name.trim_to(labels.into()), RecordType::NS, &[]).await;
         let servers: Vec<String> = servers_in(&records).map(|(_, server)| server).collect();
         if !servers.is_empty() {
             return Ok(servers);
@@ -132,8 +139,10 @@ pub(super) async fn name_servers(name: &Name) -> Result<Vec<String>, String> {
     ))
 }
 
-pub(super) async fn has_record(server: &str, proof: &Proof) -> Result<bool, String> {
-    let response = ask(server, &proof.name, RecordType::TXT).await?;
+/// A server that refuses the query does not serve the zone to which a CNAME has led, and will never have the record.
+pub(super) async fn lacks_record(server: &str, proof: &Proof) -> Result<bool, String> {
+    let response = exchange(server, &request(&proof.name, RecordType::TXT)).await?;
     let is_proof = |record: &Record| matches!(&record.data, RData::TXT(text) if text.txt_data.concat() == proof.value.as_bytes());
-    Ok(response.answers.iter().any(is_proof))
+    let is_refused = response.metadata.response_code == ResponseCode::Refused;
+    Ok(!is_refused && !response.answers.iter().any(is_proof))
 }
