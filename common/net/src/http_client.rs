@@ -2,14 +2,19 @@
 //!
 //! The trust store is read at the first TLS handshake, so plain HTTP works on a host without one.
 
+mod proxy;
+
+pub use proxy::HttpProxy;
+
 use bramble_io::{AnyCertificate, resolve, tls_provider};
 use parking_lot::Mutex;
 use reqwest::ClientBuilder;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
 };
@@ -17,6 +22,7 @@ use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use x509_parser::time::ASN1Time;
 
 const USER_AGENT: &str = concat!("bramble/", env!("CARGO_PKG_VERSION"));
 const NO_ROOTS: &str =
@@ -35,13 +41,19 @@ pub enum Trust {
 
 /// Returns a client builder to which callers add their timeouts and redirect policy.
 pub fn http_client(trust: Trust) -> ClientBuilder {
+    http_client_via(trust, None)
+}
+
+/// Like [`http_client`], with a proxy for a host whose environment names none.
+pub fn http_client_via(trust: Trust, fallback: Option<HttpProxy<'_>>) -> ClientBuilder {
     let provider = tls_provider();
     let verifier: Arc<dyn ServerCertVerifier> = match trust {
         Trust::System => Arc::new(TrustStore::new(&provider, system_roots, Vec::new())),
         Trust::SystemAnd(extra) => Arc::new(TrustStore::new(&provider, system_roots, extra)),
         Trust::Any => Arc::new(AnyCertificate(provider.clone())),
     };
-    with_verifier(provider, verifier)
+    let proxies = proxy::proxies(|name| std::env::var(name).ok(), fallback);
+    proxies.into_iter().fold(with_verifier(provider, verifier).no_proxy(), ClientBuilder::proxy)
 }
 
 fn with_verifier(
@@ -119,6 +131,26 @@ impl TrustStore {
             .build()
             .map_err(|_| rustls::Error::General(NO_ROOTS.into()))
     }
+
+    /// `openssl req -x509` marks a certificate as a CA, which webpki refuses as a server's. OpenSSL and Go
+    /// accept it if it is itself trusted. Returns `None` for any other certificate.
+    fn verify_self_signed(
+        &self,
+        certificate: &CertificateDer<'_>,
+        name: &ServerName<'_>,
+        now: UnixTime,
+    ) -> Option<Result<ServerCertVerified, rustls::Error>> {
+        let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+        let now = ASN1Time::from_timestamp(now.as_secs().try_into().ok()?).ok()?;
+        if parsed.subject() != parsed.issuer() || !parsed.validity().is_valid_at(now) {
+            return None;
+        }
+        if !(self.load)().iter().chain(&self.extra).any(|root| root[..] == certificate[..]) {
+            return Some(Err(CertificateError::UnknownIssuer.into()));
+        }
+        let named = verify_server_name(&ParsedCertificate::try_from(certificate).ok()?, name);
+        Some(named.map(|()| ServerCertVerified::assertion()))
+    }
 }
 
 impl ServerCertVerifier for TrustStore {
@@ -132,7 +164,13 @@ impl ServerCertVerifier for TrustStore {
     ) -> Result<ServerCertVerified, rustls::Error> {
         let mut cached = self.cached.lock();
         let verifier = cached.take().map_or_else(|| self.load(), Ok)?;
-        let verified = verifier.verify_server_cert(certificate, intermediates, name, ocsp, now)?;
+        let verified =
+            match verifier.verify_server_cert(certificate, intermediates, name, ocsp, now) {
+                Err(error @ rustls::Error::InvalidCertificate(CertificateError::Other(_))) => {
+                    self.verify_self_signed(certificate, name, now).unwrap_or(Err(error))?
+                }
+                result => result?,
+            };
         *cached = Some(verifier);
         Ok(verified)
     }
@@ -179,9 +217,13 @@ mod tests {
 
     /// Serves HTTPS with a self-signed certificate that is valid from the start of `year`.
     async fn https_server(year: i32) -> (String, CertificateDer<'static>) {
-        let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(["localhost".to_string()]).unwrap();
         params.not_before = date_time_ymd(year, 1, 1);
+        https_server_with(params).await
+    }
+
+    async fn https_server_with(params: CertificateParams) -> (String, CertificateDer<'static>) {
+        let key = KeyPair::generate().unwrap();
         let certificate = params.self_signed(&key).unwrap();
         let pem = certificate.pem() + &key.serialize_pem();
         let acceptor = TlsAcceptor::from(web_server_with(pem.as_bytes()).unwrap());
@@ -215,6 +257,59 @@ mod tests {
 
         let (url, certificate) = https_server(2020).await;
         assert_eq!(get(&url, vec![certificate]).await.unwrap(), 204);
+    }
+
+    #[tokio::test]
+    async fn a_ca_certificate_can_be_the_servers_if_it_is_trusted_and_fits() {
+        let cases = [
+            ("localhost", 2100, true, "Ok(204)"),
+            ("localhost", 2100, false, "UnknownIssuer"),
+            ("other.test", 2100, true, "NotValidForName"),
+            ("localhost", 2020, true, "Expired"),
+        ];
+        let (_, unrelated) = https_server(2020).await;
+        for (name, last_year, is_trusted, expected) in cases {
+            let mut params = CertificateParams::new([name.to_string()]).unwrap();
+            params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+            params.not_after = date_time_ymd(last_year, 1, 1);
+            let (url, certificate) = https_server_with(params).await;
+            let result =
+                get(&url, vec![if is_trusted { certificate } else { unrelated.clone() }]).await;
+            assert!(format!("{result:?}").contains(expected), "{expected}: {result:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn loopback_bypasses_the_proxy_and_the_environment_outranks_the_fallback() {
+        let listen = async |status: u16| {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let url = format!("http://{}/", listener.local_addr().unwrap());
+            tokio::spawn(async move {
+                while let Ok((mut stream, _)) = listener.accept().await {
+                    let _request = stream.read(&mut [0; 1024]).await;
+                    let response = format!("HTTP/1.1 {status} OK\r\nConnection: close\r\n\r\n");
+                    stream.write_all(response.as_bytes()).await.unwrap();
+                }
+            });
+            url
+        };
+        let (local, own, shared) = (listen(200).await, listen(201).await, listen(202).await);
+        for (variable, url, expected) in [
+            ("http_proxy", &*local, 200),
+            ("http_proxy", "http://registry.invalid/", 201),
+            ("unrelated", "http://registry.invalid/", 202),
+            ("unrelated", &local.replace("127.0.0.1", "localhost"), 200),
+        ] {
+            let fallback = Some(HttpProxy { url: &shared, exceptions: &[] });
+            let proxies = proxy::proxies(|name| (name == variable).then(|| own.clone()), fallback);
+            let builder = http_client(Trust::System).no_proxy();
+            let client = proxies.into_iter().fold(builder, ClientBuilder::proxy).build().unwrap();
+            assert_eq!(
+                client.get(url).send().await.unwrap().status(),
+                expected,
+                "{variable} {url}"
+            );
+        }
     }
 
     #[tokio::test]
