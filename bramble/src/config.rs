@@ -219,7 +219,7 @@ impl Settings {
     /// Checks and returns the values that replace the cluster's.
     fn of_master(&self) -> Result<OwnSettings> {
         let mut own = OwnSettings::new();
-        for setting in table::in_scope(Scope::Masters) {
+        for setting in table::of_nodes().filter(|setting| setting.scope == Scope::Masters) {
             self.read(setting, setting.check)?;
             let value = self.get(setting.name).trim();
             if !self.is_default(setting.name) && !value.is_empty() {

@@ -45,8 +45,9 @@ fn the_commands_follow_the_grammar() {
     }
     for command in root.get_subcommands().filter(|command| command.has_subcommands()) {
         let name = command.get_name();
-        let is_tool = ["compose", "os", "kv", "cluster", "token", "key", "grant", "notification"]
-            .contains(&name);
+        let is_tool =
+            ["compose", "os", "kv", "cluster", "token", "key", "grant", "notification", "registry"]
+                .contains(&name);
         assert!(is_tool || nouns().any(|(noun, _)| noun == name), "add {name} to the nouns");
     }
     walk(&root, &|command| {

@@ -37,6 +37,13 @@ pub(crate) enum RegistryAuth {
     Bearer(String),
 }
 
+/// The result of a search for credentials.
+pub(crate) struct Credentials {
+    pub auth: RegistryAuth,
+    /// A config whose entry has its password in a credential store.
+    pub skipped: Option<String>,
+}
+
 /// No variant includes the invalid text, because it may be a password.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
@@ -78,23 +85,28 @@ struct AuthEntry {
     registrytoken: String,
 }
 
-/// Finds the credentials for a registry, matching any of `hosts`. Tries the pull's `login` first,
+/// Finds the credentials for a repository, matching any of `hosts`. Tries the pull's `login` first,
 /// then the node's file, and falls back to anonymous access.
 pub(crate) fn find(
     login: Option<&Login>,
     path: Option<&Path>,
     hosts: &[&str],
-) -> Result<RegistryAuth, CredentialsError> {
-    if let Some(login) = login {
-        let auth = entry(&login.name, &login.docker_config, hosts)?;
-        if auth != RegistryAuth::Anonymous {
-            return Ok(auth);
+    repository: &str,
+) -> Result<Credentials, CredentialsError> {
+    let read = |path: &Path| match std::fs::read(path) {
+        Ok(docker_config) => Ok(Login { name: path.display().to_string(), docker_config }),
+        Err(source) => Err(CredentialsError::Read { path: path.to_owned(), source }),
+    };
+    let mut skipped = None;
+    for login in login.cloned().map(Ok).into_iter().chain(path.into_iter().map(read)) {
+        let Login { name, docker_config } = login?;
+        match entry(&name, &docker_config, hosts, repository)? {
+            Some(RegistryAuth::Anonymous) => skipped = Some(name),
+            Some(auth) => return Ok(Credentials { auth, skipped }),
+            None => {}
         }
     }
-    let Some(path) = path else { return Ok(RegistryAuth::Anonymous) };
-    let bytes = std::fs::read(path)
-        .map_err(|source| CredentialsError::Read { path: path.to_owned(), source })?;
-    entry(&path.display().to_string(), &bytes, hosts)
+    Ok(Credentials { auth: RegistryAuth::Anonymous, skipped })
 }
 
 /// Returns the registries that the node's file has entries for.
@@ -119,12 +131,25 @@ fn entries(from: &str, config: &[u8]) -> Result<BTreeMap<String, AuthEntry>, Cre
     Ok(auths)
 }
 
-fn entry(from: &str, config: &[u8], hosts: &[&str]) -> Result<RegistryAuth, CredentialsError> {
-    let from = || from.to_owned();
-    let auths = entries(&from(), config)?;
-    let entry = auths.iter().find(|(key, _)| hosts.contains(&host_of(key)));
-    let Some((key, entry)) = entry else { return Ok(RegistryAuth::Anonymous) };
-    let registry = || key.clone();
+/// Of several entries for a host, the one with the longest path that contains the repository applies.
+fn entry(
+    from: &str,
+    config: &[u8],
+    hosts: &[&str],
+    repository: &str,
+) -> Result<Option<RegistryAuth>, CredentialsError> {
+    let auths = entries(from, config)?;
+    let fit = |key: &str| {
+        let path = without_scheme(key).split_once('/').unwrap_or_default().1.trim_matches('/');
+        Path::new(repository).starts_with(path).then_some(path.len())
+    };
+    let of_host = auths.iter().filter(|(key, _)| hosts.contains(&host_of(key)));
+    let best = of_host.rev().max_by_key(|(key, _)| fit(key));
+    best.map(|(key, entry)| decode(from, key, entry)).transpose()
+}
+
+fn decode(from: &str, key: &str, entry: &AuthEntry) -> Result<RegistryAuth, CredentialsError> {
+    let (from, registry) = (|| from.to_owned(), || key.to_owned());
     if !entry.registrytoken.is_empty() {
         return Ok(RegistryAuth::Bearer(entry.registrytoken.clone()));
     }
@@ -136,7 +161,6 @@ fn entry(from: &str, config: &[u8], hosts: &[&str]) -> Result<RegistryAuth, Cred
     }
     if entry.auth.is_empty() {
         // `docker login` writes this if the password is in a credential store.
-        tracing::warn!(registry = %key, "ignoring registry credentials: credential stores are not supported");
         return Ok(RegistryAuth::Anonymous);
     }
     let auth_error = || CredentialsError::Auth { from: from(), registry: registry() };
@@ -149,13 +173,36 @@ fn entry(from: &str, config: &[u8], hosts: &[&str]) -> Result<RegistryAuth, Cred
 /// Extracts the host from a config key. A key is either a host or, for the default registry, the
 /// full URL of its v1 API.
 fn host_of(key: &str) -> &str {
-    let rest = key.split_once("://").map_or(key, |(_, rest)| rest);
-    rest.split('/').next().unwrap_or(rest)
+    without_scheme(key).split('/').next().unwrap_or_default()
+}
+
+fn without_scheme(key: &str) -> &str {
+    key.split_once("://").map_or(key, |(_, rest)| rest)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn find(
+        login: Option<&Login>,
+        path: Option<&Path>,
+        hosts: &[&str],
+    ) -> Result<RegistryAuth, CredentialsError> {
+        super::find(login, path, hosts, "app").map(|found| found.auth)
+    }
+
+    #[test]
+    fn the_longest_matching_path_wins_and_a_credential_store_is_named() {
+        let config = r#"{"auths": {"h/a": {"registrytoken": "a"}, "h/b": {"registrytoken": "b"},
+            "h/b/c": {"registrytoken": "c"}, "https://h": {"registrytoken": "h"}, "stored": {}}}"#;
+        let login = Login { name: "file".into(), docker_config: config.into() };
+        let find = |host, repository| super::find(Some(&login), None, &[host], repository).unwrap();
+        for (repository, token) in [("a/x", "a"), ("b/x", "b"), ("b/c/x", "c"), ("bb/x", "h")] {
+            assert_eq!(find("h", repository).auth, RegistryAuth::Bearer(token.into()));
+        }
+        assert_eq!(find("stored", "x").skipped.as_deref(), Some("file"));
+    }
 
     #[test]
     fn finds_entries_as_docker_writes_them() {

@@ -34,7 +34,9 @@ pub use import::{BlobSource, Import, ImportError};
 pub use model::{DocumentError, HealthcheckConfig, RunConfig};
 pub use platform::Platform;
 pub use reference::{ImageReference, ReferenceError};
-pub use registry::{HttpClientFactory, PullError, Registry, RegistryConfig};
+pub use registry::{
+    Connection, HttpClientFactory, PullError, Registry, RegistryConfig, SharedAccess,
+};
 pub use save::save_archive;
 pub use store::{Blob, DirectoryOwner, Image, Layer, LayerPart, Parts, Store, StoreError};
 pub use tarstream::TarError;

@@ -318,6 +318,7 @@ async fn session(
         reconciling,
         directory,
         images,
+        puller: Some(&streams.images),
         endpoint,
         hardware,
         base_agent: base_record,

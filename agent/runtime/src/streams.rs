@@ -222,6 +222,12 @@ impl Streams {
                 };
                 Ok(write_frame(send, &inspected.unwrap_or_else(failed)).await?)
             }
+            StreamRequest::CheckRegistry { server, access } => {
+                let checked = Box::pin(self.images.check_registry(&server, *access)).await;
+                let failed =
+                    |error: bramble_oci::PullError| StreamReply::Failed(error.without_image());
+                Ok(write_frame(send, &checked.map_or_else(failed, |()| StreamReply::Ready)).await?)
+            }
             StreamRequest::ListImages => {
                 let images = crate::disk_bound::call(|| self.images.list());
                 write_frame(send, &StreamReply::Ready).await?;

@@ -47,6 +47,12 @@ pub enum ClientCommand {
     /// Manage images
     #[command(subcommand)]
     Image(data::images::ImagesCommand),
+    /// Manage the logins and CAs with which all nodes pull images
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  bramble registry login ghcr.io\n  echo \"$TOKEN\" | bramble registry login -u ann --password-stdin\n  bramble registry trust nas.lan:5000 ca.crt\n  bramble settings registry-mirrors=https://mirror.gcr.io"
+    )]
+    Registry(access::registry::RegistryCommand),
     /// Manage Mesos frameworks and their tasks
     #[command(
         subcommand,
@@ -287,6 +293,9 @@ async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) 
         ClientCommand::Inspect(args) => workloads::inspect::run(client, args).await,
         ClientCommand::Key(cluster::keys::KeyCommand::Rotate) => {
             cluster::keys::rotate(client, global, None).await
+        }
+        ClientCommand::Registry(command) => {
+            Box::pin(access::registry::run(client, global, command)).await
         }
         ClientCommand::Grant(command) => access::grant::run(client, global, command).await,
         ClientCommand::Token(args) => cluster::members::token(client, global, args).await,

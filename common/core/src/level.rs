@@ -117,3 +117,5 @@ pub const KEY_ROTATION: Feature = Feature(12);
 pub const DEPLOY_ROLE: Feature = Feature(12);
 /// Restricted agents and their tokens.
 pub const RESTRICTED_AGENTS: Feature = Feature(12);
+/// The cluster has logins, CAs, mirrors and a proxy for registries, and sends them to agents.
+pub const REGISTRIES: Feature = Feature(12);

@@ -13,6 +13,7 @@ use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{
@@ -37,6 +38,12 @@ pub enum Trust {
     SystemAnd(Vec<CertificateDer<'static>>),
     /// Any certificate, for servers that the user has marked as insecure.
     Any,
+}
+
+/// Returns the valid certificates in a PEM text.
+pub fn ca_certificates(pem: &[u8]) -> Vec<CertificateDer<'static>> {
+    let all = CertificateDer::pem_slice_iter(pem).flatten();
+    all.filter(|certificate| RootCertStore::empty().add(certificate.clone()).is_ok()).collect()
 }
 
 /// Returns a client builder to which callers add their timeouts and redirect policy.

@@ -37,7 +37,9 @@ pub use discovery::{
 };
 pub use endpoint::{Alpn, Endpoint, EndpointError, EndpointOptions, Link, MasterTrust, issued_by};
 pub use forward::{WildcardUdpSocket, forward_tcp, forward_udp, listen_at};
-pub use http_client::{HttpProxy, Trust, certificate_valid_from, http_client, http_client_via};
+pub use http_client::{
+    HttpProxy, Trust, ca_certificates, certificate_valid_from, http_client, http_client_via,
+};
 pub use join::{
     Admit, AdmitFuture, Admitted, Candidate, JoinError, JoinResult, JoiningNode, Refusal,
     is_master_at, join, join_from, serve_join,

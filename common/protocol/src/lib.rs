@@ -60,6 +60,7 @@ pub fn is_cluster_secret(name: &str) -> bool {
     [HTTPS_CA_SECRET, FIRST_USER_CODE, ACME_ACCOUNT, ACME_DNS, ACME_ORDERS].contains(&name)
         || name.starts_with(backup::SECRETS_PREFIX)
         || name.starts_with(settings::SECRETS_PREFIX)
+        || name.starts_with(bramble_core::model::REGISTRY_SECRETS_PREFIX)
         || bramble_core::model::is_contents_secret(name)
 }
 

@@ -7,10 +7,12 @@
 
 mod exec;
 mod os;
+mod registries;
 mod table_digest;
 
 pub use exec::{Builtin, ExecInput, ExecOptions, ExecOutput};
 pub use os::{DiskChange, DiskUse, OsDisk, OsDisks, OsReply, OsRequest, OsSlots};
+pub use registries::RegistryAccess;
 pub use table_digest::{TableDigest, TableParts};
 
 use crate::heartbeat::Heartbeat;
@@ -164,6 +166,8 @@ pub enum ToAgent {
     },
     /// The cluster's settings for this node. Sent only to agents with feature level 11.
     Settings(bramble_core::model::NodeSettings),
+    /// Sent only to agents with `level::REGISTRIES`.
+    Registries(Box<RegistryAccess>),
     /// A service table update. The first message of a session has the full table.
     Services(ServiceUpdate),
     /// Changes to the HTTPS certificates.
@@ -508,6 +512,9 @@ pub enum StreamRequest {
     LendScratch,
     /// The reply is followed by [`crate::logs::LogFrame`]s. Requires `level::APP_LOGS`.
     QueryLogs(crate::logs::LogQuery),
+    /// Tests settings against a registry, or the URL of a mirror. A failure is [`StreamReply::Failed`].
+    /// Requires `level::REGISTRIES`.
+    CheckRegistry { server: String, access: Box<RegistryAccess> },
 }
 
 impl StreamRequest {

@@ -30,6 +30,7 @@ pub mod peers;
 pub mod proof;
 pub mod propose;
 pub mod raft_members;
+pub mod registries;
 pub mod settings;
 pub mod store;
 pub mod streams;

@@ -100,6 +100,8 @@ fn it_runs_stores_and_reaches_only_what_it_was_given() {
 #[e2e(slots = 2)]
 fn its_messages_about_others_have_no_effect() {
     let mut cluster = start();
+    let login = ["registry", "login", "--force", "-u", "ann", "payroll.test"];
+    assert!(cluster.lab.node(0).bramble_with_input(&login, b"sesame").status.success());
     cluster.lab.kill(1);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     std::thread::scope(|scope| {

@@ -3,7 +3,6 @@
 use super::client::Rejection;
 use crate::credentials::CredentialsError;
 use crate::model::{DOCUMENT_BYTES_MAX, DocumentError};
-use crate::reference::ImageReference;
 use crate::store::{Stopped, StoreError};
 use std::error::Error;
 use std::io;
@@ -12,19 +11,37 @@ use std::time::Duration;
 /// Maximum number of characters shown from a registry's error message.
 const MESSAGE_LENGTH_MAX: usize = 300;
 
+/// What an error says about the request that failed.
+#[derive(Clone)]
+pub(super) struct Subject {
+    pub reference: String,
+    pub registry: String,
+    /// How to provide credentials.
+    pub login_advice: String,
+}
+
+impl Subject {
+    /// Also names a mirror, a token server or a CDN. The rest of the URL may be a signature.
+    pub fn at(&self, url: &reqwest::Url) -> Subject {
+        let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
+        let registry =
+            format!("{} (at {}{port})", self.registry, url.host_str().unwrap_or_default());
+        Subject { registry, ..self.clone() }
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum PullError {
     #[error("image {reference} does not exist at registry {registry} (status {status})")]
     NotFound { reference: String, registry: String, status: u16 },
     #[error(
         "registry {registry} denied access to image {reference} (status {status}{message}): it \
-         does not exist, or needs other credentials (pullConfig, a .docker/config.json among the \
-         uris, or the node's --docker-config)"
+         does not exist, or needs other credentials. {advice}"
     )]
-    Denied { reference: String, registry: String, status: u16, message: String },
+    Denied { reference: String, registry: String, status: u16, message: String, advice: String },
     #[error(
         "image {reference}: registry {registry} is rate-limiting pulls (status 429{message}). \
-         Retry {}, log in for a higher limit, or use `bramble image load`",
+         Retry {}, get a higher limit with `bramble registry login`, or use `bramble image load`",
         retry_after.map_or("later".into(), |after| format!("in {} s", after.as_secs()))
     )]
     Limited { reference: String, registry: String, message: String, retry_after: Option<Duration> },
@@ -43,8 +60,7 @@ pub enum PullError {
     Unreachable { reference: String, registry: String, why: String },
     #[error(
         "image {reference}: the certificate of registry {registry} is signed by an unknown CA. \
-         Add the CA to the host's trust store or SSL_CERT_FILE, or on a node image to [tls] ca in \
-         bramble.toml"
+         Add the CA with `bramble registry trust`, or to the host's trust store or SSL_CERT_FILE"
     )]
     UnknownCa { reference: String, registry: String },
     #[error(
@@ -87,6 +103,8 @@ pub enum PullError {
     BackingOff { reason: String, remaining: Duration },
     #[error("download of {what} was interrupted: {why}")]
     Transfer { what: String, why: String },
+    #[error("{0:?} is not the address of a registry")]
+    Address(String),
     #[error("cannot create an HTTP client")]
     Client(#[source] reqwest::Error),
     #[error("{what} of image {reference} is larger than the limit of {DOCUMENT_BYTES_MAX} bytes")]
@@ -148,10 +166,10 @@ impl PullError {
 
     /// Classifies a transport error. TLS errors need a fix by the user, while network errors may be
     /// transient.
-    pub(super) fn transport(error: reqwest::Error, image: &ImageReference) -> PullError {
+    pub(super) fn transport(error: reqwest::Error, subject: Subject) -> PullError {
         use rustls::CertificateError::{ExpiredContext, NotValidYetContext, UnknownIssuer};
         use rustls::Error::{InvalidCertificate, InvalidMessage};
-        let (reference, registry) = (image.to_string(), image.registry().to_owned());
+        let Subject { reference, registry, .. } = subject;
         match find_in_chain::<rustls::Error>(&error).cloned() {
             None => PullError::Unreachable { reference, registry, why: root_cause(error) },
             Some(InvalidCertificate(UnknownIssuer)) => PullError::UnknownCa { reference, registry },
@@ -163,25 +181,50 @@ impl PullError {
         }
     }
 
-    pub(super) fn rejected(rejection: Rejection, image: &ImageReference) -> PullError {
-        let (reference, registry) = (image.to_string(), image.registry().to_owned());
-        let Rejection { status, message, retry_after } = rejection;
-        let message = one_line(&message);
-        match status {
-            404 => PullError::NotFound { reference, registry, status },
-            401 | 403 => PullError::Denied { reference, registry, status, message },
+    pub(super) fn rejected(rejection: Rejection, subject: Subject) -> PullError {
+        let Subject { reference, registry, login_advice: advice } = subject.clone();
+        let (message, retry_after) = (one_line(&rejection.message), rejection.retry_after);
+        match rejection.status {
+            status @ 404 => PullError::NotFound { reference, registry, status },
+            status @ (401 | 403) => {
+                PullError::Denied { reference, registry, status, message, advice }
+            }
             429 => PullError::Limited { reference, registry, message, retry_after },
-            status => PullError::Status { reference, registry, status, message, retry_after },
+            _ => PullError::status(rejection, subject),
         }
     }
 
-    pub(super) fn token_rejected(rejection: Rejection, image: &ImageReference) -> PullError {
+    pub(super) fn status(rejection: Rejection, subject: Subject) -> PullError {
+        let Subject { reference, registry, .. } = subject;
+        let Rejection { status, message, retry_after } = rejection;
+        PullError::Status { reference, registry, status, message: one_line(&message), retry_after }
+    }
+
+    pub(super) fn token_rejected(rejection: Rejection, subject: Subject) -> PullError {
         if matches!(rejection.status, 400..500) && rejection.status != 408 {
-            return PullError::rejected(rejection, image);
+            return PullError::rejected(rejection, subject);
         }
-        let (reference, registry) = (image.to_string(), image.registry().to_owned());
+        let Subject { reference, registry, .. } = subject;
         let Rejection { status, message, retry_after } = rejection;
         PullError::Token { reference, registry, status, message: one_line(&message), retry_after }
+    }
+
+    /// Describes the failure of a request that concerns no image.
+    pub fn without_image(&self) -> String {
+        match self {
+            PullError::Denied { registry, status, message, .. } => {
+                format!(
+                    "registry {registry} refused the user name or password (status {status}{message})"
+                )
+            }
+            PullError::NotFound { registry, .. } => {
+                format!("{registry} is not a registry: /v2/ does not exist there (status 404)")
+            }
+            PullError::Tls { registry, source, .. } => {
+                format!("the TLS connection to registry {registry} was refused: {source}")
+            }
+            other => other.to_string().trim_start_matches("image : ").into(),
+        }
     }
 }
 

@@ -5,37 +5,35 @@
 //! image is indexed only when it is complete.
 
 mod client;
+mod connect;
 mod error;
 mod history;
 mod pull;
 mod transfer;
 
+pub use connect::{Connection, SharedAccess};
 pub use error::PullError;
 
-use super::credentials::{self, Login};
+use super::credentials::{self, Credentials, Login, RegistryAuth};
 use super::digest::Digest;
 use super::model::RunConfig;
 use super::platform::Platform;
 use super::reference::ImageReference;
-use super::store::{AsyncSession, Image, Store, blocking};
-use client::Client;
+use super::store::{AsyncSession, Image, Store};
+use connect::Endpoint;
 use history::{History, Purpose};
 use parking_lot::Mutex;
 use pull::Pull;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use transfer::head_digest;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Applies between two chunks of a body, not to the whole body.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// A mirror that takes longer to respond is skipped, so that a lookup still has time for the registry.
+const MIRROR_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns an HTTP client builder with the node's resolver and trust store. With `insecure`, it
-/// accepts any certificate.
-pub type HttpClientFactory = fn(insecure: bool) -> reqwest::ClientBuilder;
+/// Returns an HTTP client builder with the node's resolver and trust store.
+pub type HttpClientFactory = fn(&Connection<'_>) -> reqwest::ClientBuilder;
 
 /// How to connect to registries.
 #[derive(Clone, Debug)]
@@ -51,6 +49,7 @@ pub struct RegistryConfig {
 /// Pulls images.
 pub struct Registry {
     config: RegistryConfig,
+    shared: Mutex<Arc<SharedAccess>>,
     history: Arc<Mutex<History>>,
 }
 
@@ -64,7 +63,25 @@ impl Registry {
     }
 
     pub fn new(config: RegistryConfig) -> Registry {
-        Registry { config, history: Arc::default() }
+        Registry { config, shared: Mutex::default(), history: Arc::default() }
+    }
+
+    /// Replaces the shared settings for later pulls.
+    pub fn share(&self, access: SharedAccess) {
+        *self.shared.lock() = Arc::new(access);
+    }
+
+    /// Tests shared settings against a registry or, given its URL, a mirror. The node's own credentials are not used.
+    ///
+    /// # Errors
+    /// The server is unreachable or untrusted, or refuses the login. See [`PullError::without_image`].
+    pub async fn check(&self, access: &SharedAccess, server: &str) -> Result<(), PullError> {
+        let registry = Endpoint::of_registry(server);
+        let mirror = server.contains("://").then(|| registry.at_mirror(server)).flatten();
+        let endpoint = mirror.unwrap_or(registry);
+        let config = RegistryConfig { docker_config: None, ..self.config.clone() };
+        let (credentials, _) = endpoint.credentials((&config, access), None).await?;
+        endpoint.connect((&config, access), credentials).await?.check().await
     }
 
     /// Pulls an image. If the store already has the reference, first checks whether its digest has
@@ -82,8 +99,26 @@ impl Registry {
         login: Option<&Login>,
         progress: Progress<'_>,
     ) -> Result<Image, PullError> {
-        let pull = self.begin(store, reference, login, Purpose::Pull).await?;
-        let result = pull.run(progress).await;
+        for mirror in self.mirrors(reference).await {
+            match self.pull_from(&mirror, store, reference, login, progress).await {
+                Err(PullError::Store(error)) if error.is_out_of_space() => return Err(error.into()),
+                Err(error) => progress(format!("warning: a mirror failed: {error}")),
+                pulled => return pulled,
+            }
+        }
+        self.pull_from(&Endpoint::of_image(reference), store, reference, login, progress).await
+    }
+
+    async fn pull_from(
+        &self,
+        endpoint: &Endpoint,
+        store: &Arc<Store>,
+        reference: &ImageReference,
+        login: Option<&Login>,
+        progress: Progress<'_>,
+    ) -> Result<Image, PullError> {
+        let pull = self.begin(endpoint, store, reference, login, Purpose::Pull).await?;
+        let result = Box::pin(pull.run(progress)).await;
         let finished = result.is_ok().then(|| self.history.lock().finish(&reference.to_string()));
         if let Some(session) = finished.flatten() {
             session.close().await?;
@@ -111,7 +146,22 @@ impl Registry {
         reference: &ImageReference,
         login: Option<&Login>,
     ) -> Result<Option<Digest>, PullError> {
-        let pull = self.begin(store, reference, login, Purpose::Lookup).await?;
+        for mirror in self.mirrors(reference).await {
+            if let found @ Ok(Some(_)) = self.digest_at(&mirror, store, reference, login).await {
+                return found;
+            }
+        }
+        self.digest_at(&Endpoint::of_image(reference), store, reference, login).await
+    }
+
+    async fn digest_at(
+        &self,
+        endpoint: &Endpoint,
+        store: &Arc<Store>,
+        reference: &ImageReference,
+        login: Option<&Login>,
+    ) -> Result<Option<Digest>, PullError> {
+        let pull = self.begin(endpoint, store, reference, login, Purpose::Lookup).await?;
         let digest = head_digest(&pull, &pull.version()).await;
         pull.end(digest).await
     }
@@ -126,7 +176,22 @@ impl Registry {
         reference: &ImageReference,
         login: Option<&Login>,
     ) -> Result<(Digest, Platform, RunConfig), PullError> {
-        let pull = self.begin(store, reference, login, Purpose::Lookup).await?;
+        for mirror in self.mirrors(reference).await {
+            if let found @ Ok(_) = self.inspect_at(&mirror, store, reference, login).await {
+                return found;
+            }
+        }
+        self.inspect_at(&Endpoint::of_image(reference), store, reference, login).await
+    }
+
+    async fn inspect_at(
+        &self,
+        endpoint: &Endpoint,
+        store: &Arc<Store>,
+        reference: &ImageReference,
+        login: Option<&Login>,
+    ) -> Result<(Digest, Platform, RunConfig), PullError> {
+        let pull = self.begin(endpoint, store, reference, login, Purpose::Lookup).await?;
         let read = async {
             let resolved = pull.resolve(&Platform::host(), None).await?;
             let (config, _) = pull.config(&resolved.manifest.config).await?;
@@ -137,37 +202,36 @@ impl Registry {
         pull.end(inspected).await
     }
 
+    /// Returns the mirrors of an image that respond.
+    async fn mirrors(&self, reference: &ImageReference) -> Vec<Endpoint> {
+        let (access, mut responding) = (self.shared.lock().clone(), Vec::new());
+        for mirror in Endpoint::of_image(reference).mirrors(&access) {
+            let anonymous = Credentials { auth: RegistryAuth::Anonymous, skipped: None };
+            let check =
+                async { mirror.connect((&self.config, &access), anonymous).await?.check().await };
+            match tokio::time::timeout(MIRROR_TIMEOUT, Box::pin(check)).await {
+                Ok(Ok(())) => responding.push(mirror),
+                Ok(Err(error)) => tracing::warn!(%error, "skipping a registry mirror"),
+                Err(_) => {
+                    tracing::warn!(%reference, "skipping a registry mirror that does not respond")
+                }
+            }
+        }
+        responding
+    }
+
     async fn begin(
         &self,
+        endpoint: &Endpoint,
         store: &Arc<Store>,
         reference: &ImageReference,
         login: Option<&Login>,
         purpose: Purpose,
     ) -> Result<Pull, PullError> {
-        let (login, path) = (login.cloned(), self.config.docker_config.clone());
-        let name = reference.registry().to_owned();
-        let host = if name == "docker.io" { "index.docker.io".to_owned() } else { name.clone() };
-        let hosts = [name, host.clone()];
-        let credentials = blocking(move || {
-            credentials::find(login.as_ref(), path.as_deref(), &[&hosts[0], &hosts[1]])
-                .map_err(PullError::from)
-        })
-        .await?;
-        let login_hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(&credentials);
-        let account = (format!("{host}/{}", reference.repository()), login_hash);
+        let access = self.shared.lock().clone();
+        let (credentials, account) = endpoint.credentials((&self.config, &access), login).await?;
         self.history.lock().check(&account, purpose)?;
-        let insecure = self.is_insecure(&host);
-        let http = (self.config.http_client)(insecure)
-            .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(READ_TIMEOUT)
-            .build()
-            .map_err(PullError::Client)?;
-        // As in Docker, an insecure registry is tried with HTTPS first.
-        let use_http = insecure
-            && (is_loopback(&host)
-                || http.get(format!("https://{host}/v2/")).send().await.is_err());
-        let origin = format!("{}://{host}", if use_http { "http" } else { "https" });
-        let client = Client::new(http, origin, reference, credentials);
+        let client = endpoint.connect((&self.config, &access), credentials).await?;
         let session = AsyncSession::begin::<PullError>(store).await?;
         Ok(Pull {
             client,
@@ -177,26 +241,6 @@ impl Registry {
             history: self.history.clone(),
         })
     }
-
-    /// Whether the registry is configured as insecure or is on loopback, where traffic cannot be
-    /// intercepted.
-    fn is_insecure(&self, registry: &str) -> bool {
-        let host = host_of(registry);
-        let mut insecure = self.config.insecure_registries.iter();
-        is_loopback(registry) || insecure.any(|insecure| insecure == registry || insecure == host)
-    }
-}
-
-fn host_of(registry: &str) -> &str {
-    match registry.strip_prefix('[') {
-        Some(rest) => rest.split(']').next().unwrap_or(rest),
-        None => registry.split(':').next().unwrap_or(registry),
-    }
-}
-
-fn is_loopback(registry: &str) -> bool {
-    let host = host_of(registry);
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 #[cfg(test)]

@@ -53,6 +53,8 @@ enum Failure {
     /// Sends ten bytes of the requested range.
     Cut,
     Forbidden,
+    /// Redirects to the same path at this address.
+    Redirect(SocketAddr),
     /// Sends everything, although a range was requested.
     IgnoredRange,
     /// Sends half and then nothing more, without closing the connection.
@@ -61,6 +63,7 @@ enum Failure {
 
 /// `user:pass` in base64.
 const BASIC: &str = "Basic dXNlcjpwYXNz";
+const SCOPE: &str = "repository:library/app:pull";
 const TOKEN: &str = "Bearer secret-token";
 
 impl FakeRegistry {
@@ -102,14 +105,15 @@ impl FakeRegistry {
             request.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or_default().to_owned()
         };
         let (authorization, range) = (header("authorization"), header("range"));
-        let line = format!("{} {path} {range}", request.method());
+        let line = format!("{} {path} {range} {authorization}", request.method());
         self.requests.lock().push(line.trim().to_owned());
         if path == "/token" {
             if self.failure("token").is_some() {
                 return reply(StatusCode::SERVICE_UNAVAILABLE, "");
             }
             let query = request.uri().query().unwrap_or_default();
-            assert!(query.contains("scope=repository%3Alibrary%2Fapp%3Apull"), "{query}");
+            let has_scope = query.contains("scope=repository%3Alibrary%2Fapp%3Apull");
+            assert!(has_scope || query == "service=fake", "{query}");
             let login = self.access == Access::Bearer { login: true };
             if login && authorization != BASIC {
                 return reply(StatusCode::UNAUTHORIZED, "no such user");
@@ -121,7 +125,10 @@ impl FakeRegistry {
             Access::Basic => (Some(BASIC), "Basic realm=\"x\"".to_owned()),
             Access::Bearer { .. } => {
                 let realm = format!("http://{}/token", self.address);
-                (Some(TOKEN), format!("Bearer realm=\"{realm}\",service=\"fake\""))
+                (
+                    Some(TOKEN),
+                    format!("Bearer realm=\"{realm}\",service=\"fake\",scope=\"{SCOPE}\""),
+                )
             }
         };
         if expected.is_some_and(|expected| expected != authorization) {
@@ -130,7 +137,7 @@ impl FakeRegistry {
             return reply;
         }
         let key = path.strip_prefix("/v2/").unwrap_or_default();
-        self.content(key, &range)
+        if key.is_empty() { reply(StatusCode::OK, "{}") } else { self.content(key, &range) }
     }
 
     fn failure(&self, key: &str) -> Option<Failure> {
@@ -155,6 +162,12 @@ impl FakeRegistry {
                 reply
             }
             Some(Failure::IgnoredRange) => reply(StatusCode::OK, data.clone()),
+            Some(Failure::Redirect(to)) => {
+                let mut reply = reply(StatusCode::TEMPORARY_REDIRECT, "");
+                let location = format!("http://{to}/v2/{key}").parse().unwrap();
+                reply.headers_mut().insert("location", location);
+                reply
+            }
             Some(Failure::Forbidden) => reply(StatusCode::FORBIDDEN, ""),
             Some(failure @ (Failure::Half | Failure::Cut)) => {
                 let from =
@@ -248,7 +261,7 @@ fn registry(dir: &std::path::Path, login: bool, address: SocketAddr) -> Registry
     Registry::new(RegistryConfig { insecure_registries: Vec::new(), docker_config, http_client })
 }
 
-fn http_client(_insecure: bool) -> reqwest::ClientBuilder {
+fn http_client(_: &Connection<'_>) -> reqwest::ClientBuilder {
     let _already_installed = rustls::crypto::ring::default_provider().install_default();
     reqwest::Client::builder().no_proxy().tls_certs_only([])
 }
@@ -544,7 +557,7 @@ fn tls_verification_is_skipped_only_for_insecure_registries() {
         ("[::2]:5000", false),
     ];
     for (name, expected) in cases {
-        assert_eq!(registry.is_insecure(name), expected, "{name}");
+        assert_eq!(connect::is_insecure(&registry.config, name), expected, "{name}");
     }
 }
 
@@ -638,4 +651,91 @@ async fn a_download_that_starts_over_is_unpacked_again() {
     let lower = &fixture.store.layer_dirs(&image)[1];
     assert_eq!(std::fs::read(lower.join("etc/kept")).unwrap(), b"kept");
     assert_eq!(fake.count(&layer), 2);
+}
+
+/// Returns the settings with the login `user` for a registry.
+fn shared_login(address: SocketAddr, password: &str) -> SharedAccess {
+    let logins = [(address.to_string(), ("user".into(), password.into()))].into();
+    SharedAccess { logins, ..<_>::default() }
+}
+
+#[tokio::test]
+async fn a_shared_login_is_checked_and_used() {
+    for access in [Access::Basic, Access::Bearer { login: true }] {
+        let fake = FakeRegistry::start(access, &sample(gzip).0, &[]).await;
+        let (fixture, server) = (Fixture::new(), fake.address.to_string());
+        let (registry, name) = (registry(fixture.dir.path(), false, fake.address), fake.name(""));
+        registry.check(&SharedAccess::default(), &server).await.unwrap();
+        let wrong =
+            registry.check(&shared_login(fake.address, "wrong"), &server).await.unwrap_err();
+        assert!(wrong.without_image().contains("refused the user name or password"), "{wrong}");
+        registry.check(&shared_login(fake.address, "pass"), &server).await.unwrap();
+
+        let denied = registry.inspect(&fixture.store, &name, None).await.unwrap_err().to_string();
+        assert!(denied.contains(&format!("`bramble registry login {server}`")), "{denied}");
+        registry.share(shared_login(fake.address, "pass"));
+        registry.inspect(&fixture.store, &name, None).await.unwrap();
+    }
+    let registry = registry("/".as_ref(), false, ([127, 0, 0, 1], 1).into());
+    let error = registry.check(&SharedAccess::default(), "127.0.0.1:1").await.unwrap_err();
+    assert!(error.without_image().starts_with("registry 127.0.0.1:1 cannot be reached"), "{error}");
+}
+
+#[tokio::test]
+async fn a_redirect_to_another_host_gets_no_credentials_and_names_that_host() {
+    let (members, manifest) = (sample(gzip).0, "library/app/manifests/latest");
+    let closed = SocketAddr::from(([127, 0, 0, 1], 1));
+    let public = FakeRegistry::start(Access::Bearer { login: false }, &members, &[]).await;
+    let private = FakeRegistry::start(Access::Basic, &members, &[]).await;
+    let blocked =
+        FakeRegistry::start(Access::Anonymous, &members, &[(manifest, &[Failure::Forbidden])])
+            .await;
+    for (to, expected) in [
+        (public.address, None),
+        (private.address, Some("denied access")),
+        (blocked.address, Some("responded with status 403")),
+        (closed, Some("cannot be reached")),
+    ] {
+        let fake = FakeRegistry::start(
+            Access::Basic,
+            &members,
+            &[(manifest, &[Failure::Redirect(to); 9])],
+        )
+        .await;
+        let fixture = Fixture::new();
+        let registry = registry(fixture.dir.path(), true, fake.address);
+        registry.share(shared_login(to, "pass"));
+        let error = registry.inspect(&fixture.store, &fake.name(""), None).await.err();
+        let text = error.map(|error| error.to_string());
+        assert_eq!(text.is_some(), expected.is_some(), "{text:?}");
+        assert!(
+            text.iter().all(|text| text.contains(&format!("(at {to}) {}", expected.unwrap()))),
+            "{text:?}"
+        );
+    }
+    assert_eq!([public, private, blocked].map(|other| other.count(BASIC)), [0; 3]);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn mirrors_are_tried_in_order_before_the_registry_and_without_its_login() {
+    require_root();
+    let members = sample(gzip).0;
+    let origin = FakeRegistry::start(Access::Basic, &members, &[]).await;
+    let empty = FakeRegistry::start(Access::Bearer { login: false }, &Members::new(), &[]).await;
+    let full = FakeRegistry::start(Access::Anonymous, &members, &[]).await;
+    let closed = SocketAddr::from(([127, 0, 0, 1], 1));
+    for (last, uses_origin) in [(full.address, false), (empty.address, true)] {
+        let (fixture, name) = (Fixture::new(), origin.name(""));
+        let registry = registry(fixture.dir.path(), true, origin.address);
+        let mirror = |address| (origin.address.to_string(), format!("http://{address}"));
+        let mirrors = [closed, empty.address, last].map(mirror).into();
+        registry.share(SharedAccess { mirrors, ..shared_login(origin.address, "pass") });
+        assert!(registry.digest(&fixture.store, &name, None).await.unwrap().is_some());
+        registry.inspect(&fixture.store, &name, None).await.unwrap();
+        let image = registry.pull(&fixture.store, &name, None, &|_| {}).await.unwrap();
+        assert_eq!(image.reference, name.to_string());
+        assert_eq!(origin.count("/v2/") > 0, uses_origin);
+    }
+    assert_eq!(empty.count(BASIC) + full.count(BASIC), 0);
 }

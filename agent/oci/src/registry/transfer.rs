@@ -96,7 +96,8 @@ pub(super) async fn fetch_document(pull: &Pull, version: &str) -> Result<Vec<u8>
         let response = request_manifest(pull, Method::GET, version).await?;
         let expected_digest = announced_digest(&response);
         let body = read_body(response, DOCUMENT_BYTES_MAX).await;
-        let body = body.map_err(|error| PullError::transport(error, &pull.name))?;
+        let body =
+            body.map_err(|error| PullError::transport(error, pull.client.subject().clone()))?;
         let reference = pull.name.to_string();
         if body.len() as u64 > DOCUMENT_BYTES_MAX {
             return Err(PullError::TooLarge { what: "the manifest", reference });
@@ -122,7 +123,7 @@ pub(super) async fn fetch_config(
 ) -> Result<Vec<u8>, PullError> {
     let fetch = async || {
         let body = read_body(open(pull, descriptor, 0).await?, descriptor.size).await;
-        body.map_err(|error| PullError::transport(error, &pull.name))
+        body.map_err(|error| PullError::transport(error, pull.client.subject().clone()))
     };
     let mut retries = Retries::new(BLOB_RETRY_DELAYS_MS);
     let body = loop {

@@ -13,6 +13,7 @@ mod identity;
 mod origin;
 mod peer_fetcher;
 mod pulls;
+mod registry_access;
 mod source;
 mod spare;
 
@@ -22,7 +23,7 @@ pub use gc::InUse;
 
 use crate::clock_sync::wait_for_clock;
 use bramble_core::model::NodeId;
-use bramble_net::{Links, Trust, certificate_valid_from, http_client};
+use bramble_net::{Links, certificate_valid_from};
 use bramble_oci::{
     ArchiveError, Digest, DigestError, DirectoryOwner, Image, ImageReference, ImportError,
     PullError, ReferenceError, Registry, RegistryConfig, Store, StoreError, load_archive,
@@ -179,7 +180,7 @@ impl Images {
         let registry = Registry::new(RegistryConfig {
             insecure_registries: config.insecure_registries,
             docker_config: config.docker_config,
-            http_client: |insecure| http_client(if insecure { Trust::Any } else { Trust::System }),
+            http_client: registry_access::http_client,
         });
         let exchange = Arc::new(Exchange::default());
         exchange.set_held(held(&store));

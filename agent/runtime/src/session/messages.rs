@@ -6,7 +6,7 @@ use crate::clock::uptime_ms;
 use crate::gateway::Gateway;
 use crate::hardware::Hardware;
 use crate::host_access::HostAccess;
-use crate::images::{Exchange, HolderQuery, Holders, QuerySession};
+use crate::images::{Exchange, HolderQuery, Holders, Images, QuerySession};
 use crate::offers::{Offers, Withheld};
 use crate::reconciler::{ApplyOutcome, ReconcilerHandle};
 use crate::volumes::Volumes;
@@ -68,6 +68,8 @@ pub(super) struct MessageContext<'a> {
     pub reconciling: &'a ReconcilerHandle,
     pub directory: &'a Directory,
     pub images: &'a Exchange,
+    /// Receives the settings for pulls. `None` in tests.
+    pub puller: Option<&'a Images>,
     /// Stores certificate and key updates from the leader. `None` in tests.
     pub endpoint: Option<&'a Arc<Endpoint>>,
     pub hardware: &'a watch::Receiver<Arc<Hardware>>,
@@ -131,6 +133,11 @@ async fn read_ahead(
             }
             ToAgent::Holders { request_id, holders, puller } => {
                 context.images.respond(request_id, Holders { nodes: holders, puller });
+            }
+            ToAgent::Registries(access) => {
+                if let Some(images) = context.puller {
+                    images.set_registry_access(*access);
+                }
             }
             _ => ahead.send(message).await.map_err(|_| SessionError::Ended)?,
         }
@@ -221,7 +228,7 @@ async fn receive_loop(
                 }
             }
             // Handled by `read_ahead`.
-            ToAgent::Holders { .. } => {}
+            ToAgent::Holders { .. } | ToAgent::Registries(_) => {}
             ToAgent::Assignments(set) => {
                 let generation = set.generation;
                 match reconciling.apply_assignments(set).await? {

@@ -36,6 +36,7 @@ pub async fn run_session(
         reconciling,
         directory,
         images: &images,
+        puller: None,
         endpoint: None,
         hardware: &hardware,
         withheld: &Withheld {

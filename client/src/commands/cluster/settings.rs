@@ -25,7 +25,7 @@ pub struct SettingsArgs {
     /// Show or change the settings of one node: allow-host-volumes, allow-privileged, api-port and forward-all
     #[arg(long, value_name = "NAME", value_parser = crate::commands::args::name)]
     node: Option<String>,
-    /// Change network-range even though this restarts all tasks on networks
+    /// Change network-range even though this restarts all tasks on networks, and store registry settings without a test
     #[arg(long)]
     force: bool,
 }

@@ -101,7 +101,9 @@ impl Review<'_> {
             Some(project) => self.is_foreign(project),
             None if repository.starts_with("docker.io/library/") => false,
             None => {
-                logins.any(|login| login == registry) || self.foreign_apps().any(pulls_with_login)
+                logins.any(|login| login == registry)
+                    || registry.parse().is_ok_and(|name| self.state.has_registry_login(&name))
+                    || self.foreign_apps().any(pulls_with_login)
             }
         };
         if is_private {

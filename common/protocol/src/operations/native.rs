@@ -211,6 +211,16 @@ operations! {
         /// Remove a secret
         DELETE RemoveSecret: Operate ?(force: bool) => 200 SecretView;
     }
+    "/v1/bramble/registries" () Leader {
+        /// List the registries for which the cluster has a login or a CA
+        GET ListRegistries: Admin => 200 Vec<RegistryView>;
+    }
+    "/v1/bramble/registries/{registry}" (registry) Leader {
+        /// Test and store a registry's login or CA
+        PUT PutRegistry: Admin ?(force: bool), RegistryChange => 200 RegistryView;
+        /// Remove a registry's login and CA
+        DELETE RemoveRegistry: Admin ?(keep_ca: bool) => 204 Empty;
+    }
     "/v1/bramble/networks" () Leader {
         /// List networks
         GET ListNetworks: View ?(members: bool) => 200 Networks;

@@ -27,7 +27,7 @@ pub enum Scope {
     Node,
     /// Like `Node`. Commands such as `down` also need it, to find the node's files.
     Location,
-    /// For the whole cluster, or in a master's configuration. The leader's value applies.
+    /// For the whole cluster, or in a master's configuration unless it has no flag. The leader's value applies.
     Masters,
     /// For the whole cluster.
     Cluster,

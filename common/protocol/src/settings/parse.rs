@@ -1,6 +1,6 @@
 //! The parsers of settings. An empty text means that an optional setting has no value.
 
-use bramble_core::model::{ALTERNATIVE_API_PORT, ServiceAccess};
+use bramble_core::model::{ALTERNATIVE_API_PORT, RegistryName, ServiceAccess};
 use bramble_core::units::parse_duration;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -97,6 +97,30 @@ pub fn http_url(text: &str) -> Parsed<Option<String>> {
         |url| is_url(url, &["http", "https"]),
         "http://HOST/PATH or https://HOST/PATH",
     )
+}
+
+pub fn proxy_url(text: &str) -> Parsed<Option<String>> {
+    optional_if(text, |url| is_url(url, &["http", "https"]), "http://[USER:PASSWORD@]HOST:PORT")
+}
+
+pub fn mirrors(text: &str) -> Parsed<Vec<(RegistryName, String)>> {
+    let mirror = |item: &String| {
+        let (registry, url) = match item.split_once('=') {
+            Some((registry, url)) => (registry.parse().map_err(String::from)?, url),
+            None => (RegistryName::docker_hub(), item.as_str()),
+        };
+        if url.contains('@') {
+            return Err(
+                "a mirror's URL cannot have a password. Use `bramble registry login`".into()
+            );
+        }
+        let is_valid = is_url(url, &["http", "https"]) && !url.contains(['?', '#']);
+        expect(
+            is_valid.then(|| (registry, url.into())),
+            "https://HOST[/PATH] or REGISTRY=https://HOST[/PATH]",
+        )
+    };
+    list(text)?.iter().map(mirror).collect()
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]

@@ -3,7 +3,7 @@
 use super::network::{cluster_address, proxies, range, transport};
 use super::parse::*;
 use super::{Declaration, Flag, Scope, Setting};
-use bramble_core::model::{Ipv4Cidr, OverlayTransport, ServiceAccess};
+use bramble_core::model::{Ipv4Cidr, OverlayTransport, RegistryName, ServiceAccess};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -184,6 +184,12 @@ settings! {
         /// Addresses or CIDR ranges, separated by commas, of proxies whose `X-Forwarded-*` headers [HTTP
         /// routes](../guides/http.md) accept.
         TRUSTED_PROXIES = "trusted-proxies", "none", Cluster, Absent => proxies -> Vec<String>;
+        /// Comma-separated [mirrors](../guides/images.md#mirrors), as `URL` for Docker Hub or as `REGISTRY=URL`.
+        REGISTRY_MIRRORS = "registry-mirrors", "", Masters, Absent => mirrors -> Vec<(RegistryName, String)>;
+        /// The [proxy](../guides/images.md#proxies) for pulls, as `http://[USER:PASSWORD@]HOST:PORT`.
+        REGISTRY_PROXY = "registry-proxy", "", Masters, Absent, secret => proxy_url -> Option<String>;
+        /// Comma-separated domains, addresses and CIDR ranges for which `registry-proxy` is not used.
+        REGISTRY_NO_PROXY = "registry-no-proxy", "", Masters, Absent => list -> Vec<String>;
         /// The port of the API and the web UI on nodes without an `http` setting. Each node restarts bramble, and its
         /// tasks keep running. A node on which the port is in use keeps its current port.
         API_PORT = "api-port", "default", EachNode, Absent => api_port -> u16;

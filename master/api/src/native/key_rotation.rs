@@ -8,8 +8,10 @@ use bramble_core::alerts::AlertSubject;
 use bramble_core::command::Command;
 use bramble_core::level;
 use bramble_core::model::{NodeId, NodeRole, NodeTombstone, State, is_contents_secret};
+use bramble_core::model::{REGISTRY_SECRETS_PREFIX, RegistryName};
 use bramble_master::node_tls::replace_https_ca;
 use bramble_protocol::native::RotatedKeys;
+use bramble_protocol::settings::REGISTRY_PROXY;
 use bramble_protocol::{
     ACME_ACCOUNT, ACME_CERTIFICATE_PREFIX, ACME_ORDERS, FIRST_USER_CODE, HTTPS_CA_SECRET,
     is_cluster_secret,
@@ -120,6 +122,12 @@ async fn replace_https_keys(
         HTTPS_CA_SECRET => !has_new_https_ca && !lost.restricted,
         ACME_ACCOUNT | ACME_ORDERS | FIRST_USER_CODE => false,
         name if is_contents_secret(name) => false,
+        name if name.starts_with(REGISTRY_SECRETS_PREFIX) => {
+            !lost.restricted
+                && RegistryName::of_secret(name)
+                    .is_some_and(|registry| name == registry.login_secret())
+        }
+        name if name == REGISTRY_PROXY.secret_name() => !lost.restricted,
         name if is_for_job(name) => !lost.restricted,
         name => lost.master || !is_cluster_secret(name),
     });

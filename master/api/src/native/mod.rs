@@ -25,6 +25,7 @@ pub(super) mod os;
 mod plan;
 mod planning;
 pub(super) mod projects;
+pub(super) mod registries;
 mod replacement;
 pub(crate) mod restrictions;
 mod secrets;

@@ -59,6 +59,9 @@ pub(crate) async fn patch(
 ) -> Result<Reply, ApiError> {
     let body = body::any_json(&call.headers, body).await?;
     let changes = body.as_object().ok_or_else(|| invalid("", "must be an object".into()))?;
+    if !force && node.is_none() {
+        Box::pin(super::registries::test_settings(call, changes)).await?;
+    }
     // The command replaces all settings, so concurrent requests would undo each other's changes.
     let _guard = call.shared.edit_locks.lock_all().await;
     let store = &call.api().store;

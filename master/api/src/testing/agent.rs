@@ -203,6 +203,9 @@ async fn handle_stream(
             write_frame(&mut send, &StreamReply::Ready).await.unwrap();
             write_frame(&mut send, &vec![step; 3]).await.unwrap();
         }
+        StreamRequest::CheckRegistry { .. } => {
+            write_frame(&mut send, &StreamReply::Ready).await.unwrap()
+        }
         StreamRequest::StageOs => load(send, receive, uploads_tx).await,
         StreamRequest::Probe(_)
         | StreamRequest::File { .. }

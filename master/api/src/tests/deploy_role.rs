@@ -86,6 +86,8 @@ async fn each_refusal_names_the_grant_that_ends_it() {
         merge(&mut wiki, patch);
     }
     accepted(root(&node, "PUT", "/v2/apps/wiki/web", &wiki).await);
+    let login = json!({"username": "ann", "password": "sesame"});
+    accepted(root(&node, "PUT", "/v1/bramble/registries/docker.io?force=true", &login).await);
     for (grant, patch) in [
         ("privileged", json!({"container": {"docker": {"privileged": true}}})),
         ("privileged", json!({"container": {"type": "MESOS", "docker": null}})),
@@ -119,6 +121,7 @@ async fn each_refusal_names_the_grant_that_ends_it() {
         ("label:BRAMBLE_BACKUP_COMMAND", label("BRAMBLE_BACKUP_COMMAND", "false")),
         ("label:BRAMBLE_LATER", label("BRAMBLE_LATER", "true")),
         ("image:private.test/wiki", image("private.test/wiki:1")),
+        ("image:docker.io/ann/wiki", image("index.docker.io/ann/wiki")),
         ("image:files.bramble.invalid/wiki", image("files.bramble.invalid/wiki:1")),
         ("fetch", json!({"uris": ["https://example.org/a"]})),
         ("resource-role:slave_public", json!({"acceptedResourceRoles": ["slave_public"]})),

@@ -19,6 +19,7 @@ mod networks;
 mod pods;
 mod projects;
 mod proxies;
+mod registries;
 mod relay;
 mod resident;
 mod revocation;

@@ -1,11 +1,12 @@
 //! Wakes only the sessions that a state change concerns.
 
 use super::Dispatcher;
+use crate::registries;
 use bramble_core::model::{
     AgentId, NodeId, NodeRole, Scope, State, VolumeId, VolumeRecord, VolumeRevision,
 };
 use bramble_protocol::heartbeat::Heartbeat;
-use bramble_protocol::message::{NodeObservation, ToAgent};
+use bramble_protocol::message::{NodeObservation, RegistryAccess, ToAgent};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -19,6 +20,8 @@ pub(super) struct ClusterFacts {
     pub level: u32,
     pub heartbeat: Heartbeat,
     pub settings: bramble_core::model::ClusterSettings,
+    /// `None` while this master cannot decrypt secrets. Agents then keep what they have.
+    pub registries: Option<Arc<RegistryAccess>>,
 }
 
 impl ClusterFacts {
@@ -102,6 +105,9 @@ impl Dispatcher {
                 level: state.level,
                 heartbeat: Heartbeat::for_cluster(state.nodes.len()),
                 settings: state.settings.clone(),
+                registries: registries::access(state, &state.settings, &self.vault)
+                    .ok()
+                    .map(Arc::new),
             }
         });
         if self.facts.borrow().as_deref() != Some(&facts) {

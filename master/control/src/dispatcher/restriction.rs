@@ -133,6 +133,7 @@ impl Restricted<'_> {
             | Request::InspectImage { .. }
             | Request::Probe(_)
             | Request::LendScratch
+            | Request::CheckRegistry { .. }
             | Request::QueryLogs(_) => false,
         }
     }

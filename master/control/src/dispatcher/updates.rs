@@ -10,7 +10,9 @@ use bramble_core::level;
 use bramble_core::model::NodeSettings;
 use bramble_core::model::{AgentId, NodeId, State, TaskId, VolumeId};
 use bramble_net::{FrameError, write_chunked};
-use bramble_protocol::message::{CertificateUpdate, NodeObservation, StreamRequest, ToAgent};
+use bramble_protocol::message::{
+    CertificateUpdate, NodeObservation, RegistryAccess, StreamRequest, ToAgent,
+};
 use bramble_protocol::usage::UsageReport;
 use bytes::Bytes;
 use std::cell::Cell;
@@ -54,6 +56,7 @@ struct Sent {
     masters: Vec<NodeObservation>,
     facts: Option<Arc<ClusterFacts>>,
     settings: Option<NodeSettings>,
+    registries: Option<Arc<RegistryAccess>>,
     has_table: bool,
     certificates: Option<Arc<CertificateSet>>,
 }
@@ -168,6 +171,7 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
             self.send(&ToAgent::Settings(settings)).await?;
             self.sent.settings = Some(settings);
         }
+        self.send_registries(facts.registries.as_ref()).await?;
         if dispatcher.current_ca().is_none_or(|ca| ca == self.issuer) {
             return Ok(None);
         }
@@ -193,6 +197,27 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
                 Ok(Some(Instant::now() + RENEWAL_RETRY))
             }
         }
+    }
+
+    async fn send_registries(
+        &mut self,
+        access: Option<&Arc<RegistryAccess>>,
+    ) -> Result<(), FrameError> {
+        let (dispatcher, agent_id) = (self.dispatcher, self.agent_id);
+        let is_supported =
+            dispatcher.store.read(|state| state.agent_supports(agent_id, level::REGISTRIES));
+        let Some(access) =
+            access.filter(|_| is_supported && access != self.sent.registries.as_ref())
+        else {
+            return Ok(());
+        };
+        let permitted = if dispatcher.is_restricted(agent_id) {
+            access.for_restricted_agent()
+        } else {
+            (**access).clone()
+        };
+        self.sent.registries = Some(access.clone());
+        self.send(&ToAgent::Registries(Box::new(permitted))).await
     }
 
     /// Returns when a draining task must stop even if a gateway still routes to it.

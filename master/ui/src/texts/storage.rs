@@ -1,6 +1,7 @@
 //! Texts of volumes, images and secrets.
 
 texts! {
+    add_registry: "Add registry", "레지스트리 추가", "添加镜像仓库", "レジストリを追加";
     add_secret: "Add secret", "시크릿 추가", "添加机密", "シークレットを追加";
     apps_paused: "The volume's apps are stopped until this finishes.", "완료될 때까지 볼륨의 앱이 중지됩니다.", "完成之前，使用此卷的应用处于停止状态。", "完了するまでボリュームのアプリは停止します。";
     automatic_after(time): "Automatic after {time}", "{time} 후 자동", "{time}后自动", "{time}後に自動";
@@ -10,6 +11,7 @@ texts! {
     confirm_delete_snapshot: "The data of this snapshot is deleted permanently.", "이 스냅샷의 데이터가 영구히 삭제됩니다.", "此快照的数据将被永久删除。", "このスナップショットのデータは完全に削除されます。";
     confirm_prune: "Images that no app or job uses are removed from all nodes. An image that is in no registry must be loaded again.", "어떤 앱이나 작업도 사용하지 않는 이미지가 모든 노드에서 삭제됩니다. 레지스트리에 없는 이미지는 다시 불러와야 합니다.", "未被任何应用或作业使用的镜像将从所有节点删除。不在镜像仓库中的镜像需要重新加载。", "どのアプリやジョブも使っていないイメージをすべてのノードから削除します。レジストリにないイメージは再度読み込む必要があります。";
     confirm_remove_image: "The image is removed from all nodes. If it is in no registry, it must be loaded again.", "이미지가 모든 노드에서 삭제됩니다. 레지스트리에 없다면 다시 불러와야 합니다.", "镜像将从所有节点删除。如果它不在镜像仓库中，则需要重新加载。", "イメージをすべてのノードから削除します。レジストリにない場合は再度読み込む必要があります。";
+    confirm_remove_registry: "Nodes keep the images that they have pulled. Further pulls may fail.", "노드는 이미 가져온 이미지를 유지합니다. 이후의 가져오기는 실패할 수 있습니다.", "节点会保留已拉取的镜像。之后的拉取可能失败。", "ノードは取得済みのイメージを保持します。以降の取得は失敗する場合があります。";
     confirm_remove_secret: "The value cannot be recovered. New tasks that use the secret stay pending.", "값은 복구할 수 없습니다. 이 시크릿을 사용하는 새 태스크는 대기합니다.", "该值无法恢复。使用此机密的新任务将保持等待。", "値は復元できません。このシークレットを使う新しいタスクは待機します。";
     confirm_remove_volume: "The data, its copies and its snapshots are deleted permanently. A persistent volume is deleted with the other volumes of its instance.", "데이터, 복제본, 스냅샷이 영구히 삭제됩니다. 영구 볼륨은 같은 인스턴스의 다른 볼륨과 함께 삭제됩니다.", "数据及其副本和快照将被永久删除。持久卷会与其实例的其他卷一起删除。", "データ、コピー、スナップショットは完全に削除されます。永続ボリュームは同じインスタンスの他のボリュームとともに削除されます。";
     confirm_snapshot_rollback: "The volume's data is replaced with this snapshot, and its apps restart. The current data is kept as a snapshot.", "볼륨의 데이터가 이 스냅샷으로 교체되고 앱이 다시 시작됩니다. 현재 데이터는 스냅샷으로 보관됩니다.", "卷的数据将被此快照替换，其应用会重启。当前数据会保留为快照。", "ボリュームのデータをこのスナップショットで置き換え、アプリを再起動します。現在のデータはスナップショットとして保持されます。";
@@ -47,6 +49,7 @@ texts! {
     newest_copy: "The node with the newest copy", "최신 복제본이 있는 노드", "拥有最新副本的节点", "最新のコピーがあるノード";
     no_image_updates: "No newer images are known.", "알려진 새 이미지가 없습니다.", "没有已知的新镜像。", "新しいイメージは見つかっていません。";
     no_images: "No images yet", "아직 이미지가 없습니다", "还没有镜像", "イメージはまだありません";
+    no_registries: "No logins or private CAs", "로그인이나 사설 CA가 없습니다", "没有登录信息或私有 CA", "ログインやプライベート CA はありません";
     no_secrets: "No secrets yet", "아직 시크릿이 없습니다", "还没有机密", "シークレットはまだありません";
     no_snapshots: "No snapshots", "스냅샷 없음", "没有快照", "スナップショットはありません";
     no_volumes: "No volumes yet", "아직 볼륨이 없습니다", "还没有卷", "ボリュームはまだありません";
@@ -55,6 +58,12 @@ texts! {
     owner_is_off(node): "{node} is switched off. Otherwise it may still be writing.", "{node}의 전원이 꺼져 있습니다. 그렇지 않으면 아직 쓰고 있을 수 있습니다.", "{node} 已关机。否则它可能仍在写入。", "{node} の電源は切れています。そうでない場合、まだ書き込んでいる可能性があります。";
     platform: "Platform", "플랫폼", "平台", "プラットフォーム";
     prune_images: "Remove unused images", "사용하지 않는 이미지 삭제", "删除未使用的镜像", "未使用のイメージを削除";
+    registries: "Registries", "레지스트리", "镜像仓库", "レジストリ";
+    registry: "Registry", "레지스트리", "镜像仓库", "レジストリ";
+    registry_ca: "CA certificate", "CA 인증서", "CA 证书", "CA 証明書";
+    registry_ca_hint: "In PEM format. Needed only for a private CA or a self-signed certificate.", "PEM 형식입니다. 사설 CA나 자체 서명 인증서에만 필요합니다.", "PEM 格式。仅私有 CA 或自签名证书需要。", "PEM 形式。プライベート CA または自己署名証明書の場合のみ必要です。";
+    registry_hint: "The values are tested before they are saved for all nodes. Empty fields stay unchanged.", "값은 테스트한 뒤 모든 노드에 저장됩니다. 빈 필드는 변경되지 않습니다.", "这些值通过测试后才会为所有节点保存。留空的字段保持不变。", "値はテストの後、すべてのノード向けに保存されます。空のフィールドは変更されません。";
+    registry_login: "Login", "로그인", "登录信息", "ログイン";
     replace_value: "Replace value", "값 바꾸기", "替换值", "値を置き換える";
     replaced_data: "Replaced data", "교체된 데이터", "被替换的数据", "置き換えられたデータ";
     replication: "Replication", "복제", "复制", "レプリケーション";

@@ -20,6 +20,7 @@ pub mod nodes;
 pub mod overview;
 pub mod project;
 pub mod project_editor;
+mod registries;
 pub mod secrets;
 mod setting_tables;
 pub mod settings;

@@ -25,6 +25,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
             })
             @if let Some((name, _)) = request.user { (account(context, name)) }
             @if is_admin { (users(context)) }
+            @if is_admin { (super::registries::view(context)) }
             @if is_admin { (setting_tables::cluster(context)) (setting_tables::nodes(context)) }
             (section(t.masters(), html! {},
                 part("/ui/part/masters", offline, empty(t.loading(), "", html! {}))))

@@ -233,3 +233,93 @@ fn an_insecure_registry_uses_plain_http() {
     let error = fails(&node, "other", &registries[1].image("speaker:1"));
     assert!(error.contains("--insecure-registries"), "{error}");
 }
+
+#[e2e(full, slots = 2, seconds = 20)]
+fn a_login_and_a_self_signed_certificate_are_set_once_for_the_cluster() {
+    require_registry();
+    let directory = tempfile::tempdir().expect("a directory can be made");
+    let file = |name: &str| directory.path().join(name);
+    // This is the command in the registry's own guide.
+    let names = format!("-subj /CN=registry -addext subjectAltName=IP:{ADDRESS}");
+    openssl(
+        directory.path(),
+        &format!("req -newkey rsa:2048 -nodes -keyout key -x509 -days 2 -out crt {names}"),
+    );
+    let mut htpasswd = std::process::Command::new("htpasswd");
+    htpasswd.args(["-Bbn", "berry", PASSWORD]);
+    std::fs::write(file("users"), succeed(htpasswd)).expect("users can be written");
+    let protection = Protection {
+        users: Some(file("users")),
+        certificate: Some((file("crt"), file("key"))),
+        ..Protection::default()
+    };
+    let address = format!("{ADDRESS}:5000");
+    let (mut node, registry) = node_with_address(Node::builder(), |node| {
+        RunningRegistry::start(node, &address, &protection)
+    });
+    let [first, second, third] = ["first", "second", "third"].map(|tag| {
+        let image = registry.image(&format!("speaker:{tag}"));
+        push(&node, &speaker(tag), &image, &["--dest-creds", &format!("berry:{PASSWORD}")]);
+        image
+    });
+    let login = |password: &str| {
+        let arguments = ["registry", "login", &address, "-u", "berry", "--password-stdin"];
+        let output = node.bramble_with_input(&arguments, format!("{password}\r\n").as_bytes());
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    };
+    assert!(fails(&node, "untrusted", &first).contains("bramble registry trust"));
+    assert!(login(PASSWORD).contains("unknown CA"), "{}", login(PASSWORD));
+    node.succeeds(&["registry", "trust", &address, &file("crt").display().to_string()]);
+    assert!(login("wrong").contains("refused the user name or password"), "{}", login("wrong"));
+    assert!(
+        fails(&node, "denied", &first).contains(&format!("`bramble registry login {address}`"))
+    );
+    assert!(login(PASSWORD).contains("after a successful test"), "{}", login(PASSWORD));
+    runs(&node, "first", &first, "first");
+    let listed = node.succeeds(&["registry", "ls", "--json"]);
+    assert_eq!(
+        serde_json::from_str::<Value>(&listed).expect("JSON"),
+        json!([{"name": address, "username": "berry", "hasCa": true}])
+    );
+
+    node.stop(nix::sys::signal::Signal::SIGTERM);
+    node.up();
+    runs(&node, "second", &second, "second");
+    assert!(!node.log().contains(PASSWORD));
+    assert_no_secret_on_disk(&node);
+    node.succeeds(&["registry", "logout", &address]);
+    is_denied(&node, &third);
+    node.succeeds(&["registry", "rm", &address]);
+    assert_eq!(node.get("/v1/bramble/registries"), json!([]));
+}
+
+#[e2e(full, seconds = 15)]
+fn a_mirror_and_a_proxy_are_tested_and_used() {
+    require_registry();
+    let node = Node::start();
+    let registry = RunningRegistry::start(&node, "localhost:5000", &Protection::default());
+    push(&node, &speaker("mirrored"), &registry.image("cache/team/speaker:1"), &[]);
+    push(&node, &speaker("proxied"), &registry.image("team/speaker:2"), &[]);
+    let refused = |setting: &str| {
+        let before = node.get("/v1/bramble/settings");
+        let output = node.bramble(&["settings", setting]);
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains("cannot be reached") && error.contains("--force"), "{error}");
+        assert_eq!(node.get("/v1/bramble/settings"), before);
+    };
+    refused("registry-mirrors=images.invalid=http://localhost:5001");
+    node.succeeds(&["settings", "registry-mirrors=images.invalid=http://localhost:5000/cache"]);
+    runs(&node, "mirrored", "images.invalid/team/speaker:1", "mirrored");
+
+    // An HTTP server also accepts a proxy's requests, so this name works only if it is sent to the proxy.
+    node.succeeds(&[
+        "settings",
+        "--force",
+        "registry-mirrors=images.invalid=http://mirror.invalid",
+    ]);
+    refused("registry-proxy=http://localhost:5001");
+    node.succeeds(&["settings", &format!("registry-proxy=http://ann:{PASSWORD}@localhost:5000")]);
+    runs(&node, "proxied", "images.invalid/team/speaker:2", "proxied");
+    assert!(!node.succeeds(&["settings"]).contains(PASSWORD));
+    assert_no_secret_on_disk(&node);
+}

@@ -56,6 +56,7 @@ impl Leader {
                 reconciling: &reconciling,
                 directory: &directory,
                 images: &images,
+                puller: None,
                 endpoint: None,
                 hardware: &hardware,
                 withheld: &Withheld::default(),
