@@ -6,7 +6,8 @@ version=@VERSION@
 from='@BASE_URL@'
 config=/etc/bramble/bramble.toml
 start_seconds_max=120
-token='' join='' method='' start=yes
+token='' join='' method='' start=yes dirty_limit=offer
+dirty_limit_file=/etc/sysctl.d/60-bramble.conf
 
 usage() {
     cat <<USAGE
@@ -19,6 +20,8 @@ Usage: sudo sh install.sh [OPTIONS]
   --join HOST:PORT   a node of that cluster, for networks without multicast
   --binary           install the static binary even on a host that has apt
   --no-start         install only
+  --dirty-limit WHEN limit the host's unwritten data to 8 MiB, so that apps cannot stall the cluster on a
+                     slow disk: 'always', or 'auto' if bramble's data is on an SD card and no limit is set
 
 With BRAMBLE_SETUP_CODE in the environment, that secret creates the first user in the web UI.
 BRAMBLE_SHA256SUMS names a trusted copy of the release's checksums, which are otherwise downloaded.
@@ -35,12 +38,12 @@ have() { command -v "$1" >/dev/null 2>&1; }
 parse() {
     while [ $# -gt 0 ]; do
         case $1 in
-        --from | --token | --join)
+        --from | --token | --join | --dirty-limit)
             [ -n "${2:-}" ] || fail "$1 needs a value"
-            case $1 in --from) from=$2 ;; --token) token=$2 ;; --join) join=$2 ;; esac
+            case $1 in --from) from=$2 ;; --token) token=$2 ;; --join) join=$2 ;; *) dirty_limit=$2 ;; esac
             shift
             ;;
-        --from=* | --token=* | --join=*) parse "${1%%=*}" "${1#*=}" ;;
+        --from=* | --token=* | --join=* | --dirty-limit=*) parse "${1%%=*}" "${1#*=}" ;;
         --binary) method=binary ;;
         --no-start) start=no ;;
         -h | --help) usage && exit ;;
@@ -48,6 +51,7 @@ parse() {
         esac
         shift
     done
+    case $dirty_limit in offer | auto | always) ;; *) fail "--dirty-limit is '$dirty_limit'; write always or auto" ;; esac
 }
 
 # Sets cpu, architecture and method.
@@ -165,6 +169,29 @@ set_setup_code() {
     printf '\nsetup-code = "%s"\n' "$(printf %s "$BRAMBLE_SETUP_CODE" | sed 's/["\\]/\\&/g')" >> "$config"
 }
 
+is_data_on_sd_card() {
+    directory=$("$bramble" up --print-config | sed -n 's/^data-dir  *"\([^"]*\)".*/\1/p')
+    while [ ! -d "${directory:=/var/lib}" ]; do directory=$(dirname "$directory"); done
+    # The listing includes the disks below LVM or LUKS.
+    lsblk -nslo NAME "$(findmnt -nvo SOURCE -T "$directory")" 2>/dev/null | grep -q '^mmcblk'
+}
+
+limit_dirty_pages() {
+    limits='vm.dirty_bytes=8388608 vm.dirty_background_bytes=2097152'
+    if [ "$dirty_limit" != always ]; then
+        { [ "$(sysctl -n vm.dirty_bytes 2>/dev/null)" = 0 ] && is_data_on_sd_card; } || return 0
+    fi
+    if [ "$dirty_limit" = offer ]; then
+        echo "The data is on an SD card, where an app that writes a lot can stall the cluster. To prevent that, run:"
+        echo "  sudo sh -c 'sysctl -w $limits > $dirty_limit_file'"
+        return
+    fi
+    mkdir -p "$(dirname "$dirty_limit_file")"
+    echo "$limits" | tr ' ' '\n' > "$dirty_limit_file"
+    sysctl -q -p "$dirty_limit_file" || echo "warning: $dirty_limit_file could not be applied now" >&2
+    echo "Limited the host's unwritten data in $dirty_limit_file"
+}
+
 start_service() {
     systemctl daemon-reload
     systemctl enable --quiet bramble
@@ -204,6 +231,7 @@ main() {
     [ -z "$token" ] || set_cluster
     [ -z "${BRAMBLE_SETUP_CODE:-}" ] || set_setup_code
     [ "$start" = no ] || start_service
+    limit_dirty_pages
     echo "Installed $("$bramble" --version)"
 }
 

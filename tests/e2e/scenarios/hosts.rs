@@ -1,7 +1,7 @@
 //! Hosts that differ from a developer's: no CA roots, no DNS at boot, a kernel that rejects rules.
 
 use crate::scenarios::volumes::sh;
-use bramble_tests::{BusyboxImage, Node, e2e, eventually, succeed};
+use bramble_tests::{BusyboxImage, Node, e2e, eventually, repository_path, succeed};
 use serde_json::json;
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
@@ -160,4 +160,36 @@ fn a_trial_as_root_leaves_the_hosts_node_alone() {
     let after = tables();
     assert!(before.lines().all(|table| after.lines().any(|kept| kept == table)), "{before}{after}");
     assert_eq!(node.shell("web", "echo running"), "running\n");
+}
+
+#[e2e]
+fn the_installer_limits_dirty_pages_on_an_sd_card_or_on_request() {
+    let installer = std::fs::read_to_string(repository_path("cross/packaging/install.sh")).unwrap();
+    let functions = installer.strip_suffix("main \"$@\"\n").expect("the script ends with main");
+    for (options, disk, current, is_written, is_offered) in [
+        ("--dirty-limit auto", "mmcblk0", 0, true, false),
+        ("--dirty-limit=auto", "mmcblk0", 4096, false, false),
+        ("--dirty-limit auto", "nvme0n1", 0, false, false),
+        ("--dirty-limit always", "nvme0n1", 4096, true, false),
+        ("", "mmcblk0", 0, false, true),
+        ("", "sda", 0, false, false),
+    ] {
+        let directory = tempfile::tempdir().expect("a directory can be made");
+        let file = directory.path().join("sysctl.d/limit.conf");
+        let script = format!(
+            "{functions}\nlsblk() {{ echo root; echo {disk}; }}\nsysctl() {{ echo {current}; }}\n\
+             dirty_limit_file={} bramble={}\nparse {options}\nlimit_dirty_pages",
+            file.display(),
+            bramble_tests::bramble().display()
+        );
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", &script]);
+        assert_eq!(
+            succeed(shell).contains("sysctl -w vm.dirty_bytes="),
+            is_offered,
+            "{options} {disk}"
+        );
+        let expected = "vm.dirty_bytes=8388608\nvm.dirty_background_bytes=2097152\n";
+        assert_eq!(std::fs::read_to_string(file).ok().as_deref(), is_written.then_some(expected));
+    }
 }
