@@ -11,13 +11,14 @@ import subprocess
 import tempfile
 import time
 
-from lab import NETWORK, Lab
+from lab import NETWORK, Host, Lab
 
 APP_PORT, TCP_PORT, HTTP_PORT = 9000, 8081, 8082
 HOST = "web.lan"
 CONNECTIONS = 32
 IDLE_CONNECTIONS = 1000
 IDLE_SECONDS = 5
+STALLED_DOWNLOADS = 100
 PACE = 1000
 SERVER = """\
 defaults
@@ -66,6 +67,7 @@ def measure(binary, root, rows, quick):
         rates(at, server, rows, quick)
         latencies(at, server, rows, quick)
         memory(node, at, rows)
+        stalled_downloads(lab, at, rows)
     finally:
         if proxy:
             proxy.kill()
@@ -90,8 +92,8 @@ def start_app(lab):
     return lab.wait("the app", running)
 
 
-def answers(address, port):
-    request = f"GET / HTTP/1.1\r\nHost: {HOST}\r\nConnection: close\r\n\r\n".encode()
+def answers(address, port, host=HOST):
+    request = f"GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode()
     try:
         with socket.create_connection((address, port), 1) as client:
             client.sendall(request)
@@ -159,20 +161,45 @@ def latencies(at, server, rows, quick):
                      f"<= 0.1 and 0.5 ms (HAProxy {haproxy[0]:.2f} and {haproxy[1]:.2f})"))
 
 
+def gateway_kb(node: Host, field: str) -> int:
+    """Returns a field of the gateway's smaps_rollup."""
+    run_dir = f"{node.root}/run".encode()
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        try:
+            words = open(f"/proc/{pid}/cmdline", "rb").read().split(b"\0")
+            if words[1:3] == [b"gateway", run_dir]:
+                lines = open(f"/proc/{pid}/smaps_rollup", encoding="utf-8")
+                return next(int(line.split()[1]) for line in lines if line.startswith(f"{field}:"))
+        except OSError:
+            continue
+    raise RuntimeError("no gateway runs")
+
+
+def stalled_downloads(lab: Lab, at: str, rows: list[tuple[str, str, str]]) -> None:
+    """Measures the gateway's growth while clients request a large file and do not read it."""
+    node = lab.masters[0]
+    command = "busybox dd if=/dev/zero of=index.html bs=1M count=50; exec busybox httpd -f -p $PORT0"
+    node.must("POST", "/v2/apps", {"id": "files", "cmd": command, "cpus": 0.1, "mem": 256, "ports": [0],
+                                   "labels": {"HAPROXY_0_VHOST": "files.lan"}})
+    lab.wait("the file server", lambda: answers(at, 80, "files.lan"))
+    time.sleep(IDLE_SECONDS)
+    before = gateway_kb(node, "Anonymous")
+    clients = [socket.create_connection((at, 80)) for _ in range(STALLED_DOWNLOADS)]
+    for client in clients:
+        client.sendall(b"GET / HTTP/1.1\r\nHost: files.lan\r\n\r\n")
+        assert client.recv(100).startswith(b"HTTP/1.1 200")
+    time.sleep(IDLE_SECONDS)
+    growth = (gateway_kb(node, "Anonymous") - before) / 1000 / STALLED_DOWNLOADS
+    rows.append((f"  for each of {STALLED_DOWNLOADS} stalled downloads", f"{growth:.2f} MB", "<= 0.2 MB"))
+    for client in clients:
+        client.close()
+
+
 def memory(node, at, rows):
     """Measures the gateway's proportional set size (PSS)."""
-    run_dir = f"{node.root}/run".encode()
-
     def own():
-        for pid in filter(str.isdigit, os.listdir("/proc")):
-            try:
-                words = open(f"/proc/{pid}/cmdline", "rb").read().split(b"\0")
-                if words[1:3] == [b"gateway", run_dir]:
-                    lines = open(f"/proc/{pid}/smaps_rollup", encoding="utf-8")
-                    return next(int(line.split()[1]) for line in lines if line.startswith("Pss:"))
-            except OSError:
-                continue
-        raise RuntimeError("no gateway runs")
+        return gateway_kb(node, "Pss")
+
     rows.append(("gateway: memory", f"{own() / 1000:.1f} MB", "<= 5 MB"))
     clients = [socket.create_connection((at, 80)) for _ in range(IDLE_CONNECTIONS)]
     for client in clients:
