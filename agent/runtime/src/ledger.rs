@@ -14,6 +14,7 @@ mod writer;
 pub use record::{Change, Contents, TaskRecord};
 pub use stop_reason::{DISCONNECTED, NODE_SHUTDOWN, StopReason, UNHEALTHY};
 
+use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -68,6 +69,8 @@ pub enum LedgerError {
 pub struct Ledger {
     requests: Option<Requests>,
     thread: Option<JoinHandle<()>>,
+    /// Changes that become part of the next write.
+    deferred: Mutex<Vec<Change>>,
 }
 
 /// The channel to the writer thread (an async task in simulations).
@@ -93,7 +96,7 @@ impl Ledger {
             .spawn(move || writer.serve(&incoming))
             .map_err(LedgerError::Thread)?;
         let requests = Some(Requests::Thread(requests));
-        Ok((Ledger { requests, thread: Some(thread) }, contents))
+        Ok((Ledger { requests, thread: Some(thread), deferred: Mutex::default() }, contents))
     }
 
     /// Writes changes atomically. They are durable once the future resolves.
@@ -105,8 +108,20 @@ impl Ledger {
             return Ok(());
         }
         let (done, result) = oneshot::channel();
+        let deferred = std::mem::take(&mut *self.deferred.lock());
+        let changes = deferred.iter().cloned().chain(changes).collect();
         self.send(Request::Write { changes, done })?;
-        result.await.map_err(|_| LedgerError::Closed)?.map_err(LedgerError::WriteFailed)
+        let result = result.await.map_err(|_| LedgerError::Closed)?;
+        if result.is_err() {
+            self.deferred.lock().splice(..0, deferred);
+        }
+        result.map_err(LedgerError::WriteFailed)
+    }
+
+    /// Adds changes to the next write, or writes them when the ledger closes. A crash loses them, so
+    /// they must only remove what is no longer needed.
+    pub fn defer(&self, changes: impl IntoIterator<Item = Change>) {
+        self.deferred.lock().extend(changes);
     }
 
     /// Writes changes that must not be lost, retrying for as long as the disk fails. `durable` runs
@@ -116,6 +131,7 @@ impl Ledger {
         changes: Vec<Change>,
         durable: impl FnOnce() + Send + 'static,
     ) -> Result<(), LedgerError> {
+        let changes = self.deferred.lock().drain(..).chain(changes).collect();
         self.send(Request::WriteWithRetry { changes, durable: Box::new(durable) })
     }
 
@@ -132,6 +148,9 @@ impl Ledger {
 impl Drop for Ledger {
     /// Waits for pending writes, so that the ledger can be reopened immediately.
     fn drop(&mut self) {
+        if !self.deferred.get_mut().is_empty() {
+            let _already_closed = self.write_with_retry(Vec::new(), || {});
+        }
         self.requests = None;
         if let Some(thread) = self.thread.take() {
             // If the thread panicked, the panic has already been printed.

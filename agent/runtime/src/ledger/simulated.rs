@@ -31,7 +31,8 @@ impl MemoryStorage {
         let contents = self.read()?;
         let (sender, requests) = mpsc::unbounded_channel();
         tokio::spawn(self.clone().serve(requests));
-        Ok((Ledger { requests: Some(Requests::Task(sender)), thread: None }, contents))
+        let requests = Some(Requests::Task(sender));
+        Ok((Ledger { requests, thread: None, deferred: Mutex::default() }, contents))
     }
 
     /// Reads the full contents.

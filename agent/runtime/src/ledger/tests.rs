@@ -163,3 +163,21 @@ async fn without_a_mirror_a_damaged_ledger_starts_empty_rather_than_outdated() {
     assert_eq!(open(directory.path()).unwrap().1, Contents::default());
     assert!(directory.path().join(DAMAGED_DIR).join("db").exists());
 }
+
+#[tokio::test]
+async fn deferred_changes_precede_the_next_write_and_survive_closing() {
+    let directory = tempfile::tempdir().unwrap();
+    let (ledger, _) = open(directory.path()).unwrap();
+    let put = |id: &str| Change::PutRecord(TaskId::new(id), task_record(1));
+    let remove = |id: &str| Change::RemoveRecord(TaskId::new(id));
+    ledger.write(["a", "b", "c", "d"].map(put).into()).await.unwrap();
+    ledger.defer([remove("a"), remove("b")]);
+    ledger.write(vec![put("a")]).await.unwrap();
+    ledger.defer([remove("c")]);
+    ledger.write_with_retry(vec![put("c")], || {}).unwrap();
+    ledger.defer([remove("d")]);
+    drop(ledger);
+
+    let (_ledger, contents) = open(directory.path()).unwrap();
+    assert_eq!(Vec::from_iter(contents.records.into_keys()), ["a", "c"].map(TaskId::new));
+}

@@ -145,7 +145,8 @@ impl<P: Driver> Reconciler<P> {
             Event::Acknowledged(keys) => {
                 self.outbox.remove(&keys);
                 let acknowledged = self.task_table.acknowledge(keys);
-                self.persist(acknowledged.into_iter().map(Change::RemoveStatus).collect());
+                // After a crash they are sent again, as if the acknowledgement had been lost.
+                self.ledger.defer(acknowledged.into_iter().map(Change::RemoveStatus));
             }
             Event::LeaderConnected(connected) => self.set_connected(connected),
             Event::Task(id, task_event) => self.handle_task_event(&id, task_event),
@@ -465,6 +466,10 @@ impl<P: Driver> Reconciler<P> {
         self.task_states.remove(id);
         self.connectivity.forget(id);
         let (keys, changes) = self.task_table.forget(id);
+        if self.outbox.contains_all(&keys) {
+            self.outbox.remove(&keys);
+            return self.ledger.defer(changes);
+        }
         let outbox = Arc::clone(&self.outbox);
         // Go through the ledger, so that any report still being written reaches the outbox before
         // this removal.

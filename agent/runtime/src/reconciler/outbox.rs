@@ -62,6 +62,11 @@ impl Outbox {
         self.changed.send_replace(());
     }
 
+    pub(super) fn contains_all(&self, keys: &[StatusKey]) -> bool {
+        let statuses = self.statuses.lock();
+        keys.iter().all(|key| statuses.contains_key(key))
+    }
+
     pub(super) fn remove(&self, keys: &[StatusKey]) {
         let mut statuses = self.statuses.lock();
         for key in keys {
