@@ -9,6 +9,7 @@ mod messages;
 mod rejections;
 #[cfg(feature = "simulation")]
 pub mod simulated;
+mod status_reporter;
 mod volume_reporter;
 
 use crate::gateway::Gateway;

@@ -51,7 +51,8 @@ impl Outbox {
         self.statuses.lock().is_empty()
     }
 
-    pub(super) fn put(&self, superseded: &[StatusKey], status: TaskStatus) {
+    /// Adds a persisted status in place of those that it supersedes.
+    pub fn put(&self, superseded: &[StatusKey], status: TaskStatus) {
         {
             let mut statuses = self.statuses.lock();
             for key in superseded {

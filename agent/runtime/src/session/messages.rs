@@ -1,6 +1,7 @@
 //! The messages on a session's stream, over any pair of byte streams.
 
 use super::SessionError;
+use super::status_reporter::StatusReporter;
 use super::volume_reporter::VolumeReporter;
 use crate::clock::uptime_ms;
 use crate::gateway::Gateway;
@@ -259,7 +260,7 @@ async fn send_loop(
 ) -> Result<(), SessionError> {
     let MessageContext { reconciling, images, .. } = context;
     let mut hardware = context.hardware.clone();
-    let mut statuses = reconciling.outbox.watch();
+    let mut status_reporter = StatusReporter::new(&reconciling.outbox);
     let mut allocated = reconciling.allocated.clone();
     // Without a gateway, these watch channels never change.
     let (mut occupied, (mut table_number, mut is_table_numbered)) = match context.gateway {
@@ -272,7 +273,6 @@ async fn send_loop(
     let mut settings = access.map_or_else(|| watch::channel(None).1, HostAccess::cluster_settings);
     let mut reported_table = 0;
     let mut offers = Offers::new(agent.clone(), context.withheld);
-    let mut sent = BTreeSet::new();
     let mut removed = reconciling.removed.clone();
     let mut reported_removed = BTreeSet::new();
     let mut image_reporter = ImageReporter::of(images);
@@ -290,14 +290,7 @@ async fn send_loop(
     // A new node may have been discovered since the address was chosen.
     let mut host_changed = host_has_changed();
     loop {
-        statuses.mark_unchanged();
-        loop {
-            let unsent = reconciling.outbox.take_unsent(&mut sent);
-            if unsent.is_empty() {
-                break;
-            }
-            write_frame(&mut send, &ToMaster::Statuses(unsent)).await?;
-        }
+        status_reporter.send_updates(&mut send).await?;
         let all_removed = removed.borrow_and_update().clone();
         let newly_removed: Vec<VolumeId> =
             all_removed.difference(&reported_removed).cloned().collect();
@@ -337,7 +330,7 @@ async fn send_loop(
         send.flush().await.map_err(|error| SessionError::Frame(FrameError::Write(error)))?;
         // The senders outlive the session unless the agent is exiting.
         tokio::select! {
-            Ok(()) = statuses.changed() => {}
+            () = status_reporter.changed() => {}
             // Ports of an exited task can be offered at once.
             Ok(()) = allocated.changed() => if allocated.borrow().ports != ports {
                 offers.scan_ports();
