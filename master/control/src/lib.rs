@@ -30,6 +30,7 @@ pub mod peers;
 pub mod proof;
 pub mod propose;
 pub mod raft_members;
+mod random_ids;
 pub mod registries;
 pub mod settings;
 pub mod store;

@@ -3,18 +3,18 @@
 use super::prefetch::Prefetches;
 use super::{Control, RETRY_MS, sleep_or_never};
 use crate::debounce::Debounce;
+use crate::random_ids::RandomIds;
 use crate::store::Subscription;
 use bramble_core::command::Command;
-use bramble_core::deploy::{self, IdSource};
+use bramble_core::deploy;
 use bramble_core::lease::{LEASE_MARGIN_MS, LEASE_MS};
-use bramble_core::model::{AgentId, AppId, InstanceId, Scope, State, Time};
+use bramble_core::model::{AgentId, AppId, Scope, State, Time};
 use bramble_protocol::settings::REBALANCE;
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use uuid::Uuid;
 
 /// Maximum number of concurrent proposals.
 const CONCURRENT_PROPOSALS_MAX: usize = 64;
@@ -31,21 +31,6 @@ const LEASE_EXPIRY: Duration = Duration::from_millis(LEASE_MS + LEASE_MARGIN_MS)
 /// time that it takes, up to a limit.
 const REBALANCE_DELAY_FACTOR: u32 = 100;
 const REBALANCE_DELAY_MAX: Duration = Duration::from_secs(5);
-
-/// Generates random ids on the leader. `core` takes its id source as a parameter.
-pub(super) struct RandomIds;
-
-impl IdSource for RandomIds {
-    fn uuid(&mut self) -> String {
-        loop {
-            let uuid = Uuid::new_v4().to_string();
-            // Resolvers take a hostname of only digits for an address, so Docker avoids such IDs too.
-            if !InstanceId::new(&uuid).hostname().bytes().all(|byte| byte.is_ascii_digit()) {
-                return uuid;
-            }
-        }
-    }
-}
 
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut changes = control.store.watch();
@@ -227,15 +212,6 @@ async fn propose_all(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// One UUID in 280 begins with twelve digits.
-    #[test]
-    fn no_hostname_is_a_number() {
-        for _ in 0..10_000 {
-            let id = InstanceId::compose(&AppId::new("/web"), &RandomIds.uuid());
-            assert!(id.hostname().parse::<u64>().is_err(), "{id}");
-        }
-    }
 
     #[test]
     fn a_lease_is_always_expired_or_awaited() {

@@ -1,9 +1,9 @@
 //! Starts the scheduled updates of images, and concludes all updates.
 
 use super::Control;
-use super::deployer::RandomIds;
 use crate::image_updates::{UpdateError, check_update, new_watch, prepare, pull, record};
 use crate::leader::Leader;
+use crate::random_ids::RandomIds;
 use bramble_core::command::Command;
 use bramble_core::deploy::conclude_updates;
 use bramble_core::level;
