@@ -25,6 +25,7 @@ pub mod health;
 pub mod jobs;
 pub mod kv;
 pub mod level;
+pub mod lookahead;
 mod missing;
 pub mod model;
 pub mod pattern;

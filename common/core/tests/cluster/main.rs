@@ -15,6 +15,7 @@ mod history;
 mod instances;
 mod jobs;
 mod labels;
+mod lookahead;
 mod networks;
 mod node_loss;
 mod overlap;

@@ -9,8 +9,10 @@ use super::space::DiskSpace;
 use super::supervise::Leadership;
 use super::types::{Batch, Outcomes, Proposal, Raft, RaftId, TypeConfig};
 use crate::propose::{Committed, ProposeError};
+use crate::random_ids::RandomIds;
 use crate::store::Store;
 use bramble_core::command::{Command, Requester};
+use bramble_core::lookahead::Lookahead;
 use bramble_core::model::NodeId;
 use bramble_protocol::codec;
 use openraft::error::{ClientWriteError, RaftError};
@@ -30,6 +32,8 @@ const BATCH_BYTES_MAX: usize = 512 * 1024;
 const COMMAND_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// After an entry with more commands than this, the next entry waits for the queue to settle.
 const BUSY_COMMANDS: usize = 8;
+/// An entry with more bytes than this gets no follow-up commands, because they require applying it twice.
+const LOOKAHEAD_BYTES_MAX: usize = 64 * 1024;
 /// The queue has settled when it has not grown for this many turns of the runtime.
 const SETTLED_TURNS: usize = 3;
 /// Timeout for a quorum to commit an entry, after which its proposers get an error. At 10 Mbit/s,
@@ -112,10 +116,10 @@ impl Batcher {
             if is_busy {
                 self.settle().await;
             }
-            let (commands, replies);
-            ((commands, replies), leftover) = self.gather(first);
-            is_busy = commands.len() > BUSY_COMMANDS && leftover.is_none();
-            self.commit(commands, replies).await;
+            let gathered;
+            (gathered, leftover) = self.gather(first);
+            is_busy = gathered.len() > BUSY_COMMANDS && leftover.is_none();
+            self.commit(gathered).await;
         }
     }
 
@@ -132,26 +136,42 @@ impl Batcher {
 
     /// Collects queued proposals up to the limits of one entry. Also returns the first proposal
     /// that did not fit.
-    fn gather(
-        &mut self,
-        first: QueuedProposal,
-    ) -> ((Vec<RequestedCommand>, Vec<ReplySender>), Option<QueuedProposal>) {
+    fn gather(&mut self, first: QueuedProposal) -> (Vec<QueuedProposal>, Option<QueuedProposal>) {
         let mut bytes = first.bytes;
-        let (mut commands, mut replies) =
-            (vec![(first.command, first.requester)], vec![first.reply]);
-        while commands.len() < BATCH_COMMANDS_MAX {
+        let mut gathered = vec![first];
+        while gathered.len() < BATCH_COMMANDS_MAX {
             let Ok(next) = self.queue.try_recv() else { break };
             if bytes + next.bytes > BATCH_BYTES_MAX {
-                return ((commands, replies), Some(next));
+                return (gathered, Some(next));
             }
             bytes += next.bytes;
-            commands.push((next.command, next.requester));
-            replies.push(next.reply);
+            gathered.push(next);
         }
-        ((commands, replies), None)
+        (gathered, None)
     }
 
-    async fn commit(&mut self, commands: Vec<RequestedCommand>, replies: Vec<ReplySender>) {
+    /// Returns the entry for these proposals, followed by the commands that they make due.
+    fn entry(&self, gathered: Vec<QueuedProposal>) -> (Batch, Vec<ReplySender>) {
+        let now = self.store.now();
+        let bytes: usize = gathered.iter().map(|queued| queued.bytes).sum();
+        let split = |QueuedProposal { command, requester, reply, .. }| {
+            (Proposal { now, command: command.into(), requester: requester.map(Into::into) }, reply)
+        };
+        let (mut proposals, replies): (Vec<_>, Vec<_>) = gathered.into_iter().map(split).unzip();
+        let commands: Vec<_> = proposals.iter().map(|proposal| proposal.command.clone()).collect();
+        if bytes <= LOOKAHEAD_BYTES_MAX
+            && let Some(lookahead) = self.store.read(|state| Lookahead::new(state, &commands, now))
+        {
+            let proposal =
+                |command: Command| Proposal { now, command: command.into(), requester: None };
+            proposals
+                .extend(lookahead.follow_ups(&commands, &mut RandomIds).into_iter().map(proposal));
+        }
+        (Batch(proposals), replies)
+    }
+
+    async fn commit(&mut self, gathered: Vec<QueuedProposal>) {
+        let (batch, replies) = self.entry(gathered);
         let is_deposed = |current: &Leadership| current.leader.as_ref() != Some(&self.node);
         // openraft would reject the entry too, but only once its disk responds.
         if is_deposed(&self.leadership.borrow())
@@ -159,14 +179,8 @@ impl Batcher {
         {
             return respond(replies, Err(Failure::NotLeader));
         }
-        let now = self.store.now();
-        let proposal = |(command, requester): RequestedCommand| Proposal {
-            now,
-            command: command.into(),
-            requester: requester.map(Into::into),
-        };
-        let (raft, batch) = (self.raft.clone(), commands.into_iter().map(proposal).collect());
-        let mut write = Box::pin(async move { raft.client_write(Batch(batch)).await });
+        let raft = self.raft.clone();
+        let mut write = Box::pin(async move { raft.client_write(batch).await });
         tokio::select! {
             biased;
             result = within(COMMIT_TIMEOUT, &mut write) => return respond(replies, result),
@@ -210,7 +224,6 @@ pub(super) fn shut_down() -> ProposeError {
     ProposeError::Unavailable("this master is shutting down".to_string())
 }
 
-type RequestedCommand = (Command, Option<Requester>);
 type ReplySender = oneshot::Sender<Result<Committed, ProposeError>>;
 
 /// The failure of a batch, which is converted to a [`ProposeError`] for each of its proposers.

@@ -1,11 +1,13 @@
 //! The deployer loop. It is the only loop that changes instance goals and advances deployments.
+//! [`bramble_core::lookahead`] anticipates its routine commands.
 
 use super::prefetch::Prefetches;
 use super::{Control, RETRY_MS, sleep_or_never};
 use crate::debounce::Debounce;
+use crate::propose::ProposeError;
 use crate::random_ids::RandomIds;
 use crate::store::Subscription;
-use bramble_core::command::Command;
+use bramble_core::command::{Command, Rejection};
 use bramble_core::deploy;
 use bramble_core::lease::{LEASE_MARGIN_MS, LEASE_MS};
 use bramble_core::model::{AgentId, AppId, Scope, State, Time};
@@ -192,10 +194,7 @@ fn reconcile(
     })
 }
 
-async fn propose_all(
-    control: &Control,
-    commands: Vec<Command>,
-) -> Result<(), crate::propose::ProposeError> {
+async fn propose_all(control: &Control, commands: Vec<Command>) -> Result<(), ProposeError> {
     // Propose in order but concurrently, so that the commands share a disk write. Otherwise a
     // thousand new apps would need a thousand writes.
     let proposals = commands.into_iter().map(|command| {
@@ -204,7 +203,13 @@ async fn propose_all(
     });
     let mut proposals = stream::iter(proposals).buffered(CONCURRENT_PROPOSALS_MAX);
     while let Some(committed) = proposals.next().await {
-        committed?;
+        match committed {
+            // An earlier entry has already ended the step.
+            Err(ProposeError::Rejected(
+                Rejection::StepMismatch { .. } | Rejection::DeploymentUnknown(_),
+            )) => {}
+            committed => drop(committed?),
+        }
     }
     Ok(())
 }
