@@ -12,7 +12,7 @@ use super::pki::certificate::{CertificateError, Peer, peer_of};
 use super::pki::identity::{Identity, IdentityError};
 use super::port::Port;
 use super::tls::{self, NodeTrustStore, TlsError, Trust};
-use super::transport;
+use super::transport::{self, Path};
 use bramble_core::model::NodeId;
 use bramble_protocol::heartbeat::Heartbeat;
 use futures_util::StreamExt;
@@ -178,7 +178,7 @@ impl Default for EndpointOptions {
 #[derive(Debug)]
 pub struct Endpoint {
     quic: quinn::Endpoint,
-    loopback_server: watch::Sender<Option<Arc<quinn::ServerConfig>>>,
+    server_configs: watch::Sender<Option<transport::ServerConfigs>>,
     options: EndpointOptions,
     identity: RwLock<Option<Arc<ClientConfigs>>>,
     ready: Mutex<mpsc::Receiver<Link>>,
@@ -244,11 +244,11 @@ impl Endpoint {
         let quic = quinn::Endpoint::new(config, None, port.0, Arc::new(quinn::TokioRuntime))
             .map_err(EndpointError::Socket)?;
         let (sender, ready) = mpsc::channel(READY_LINKS_MAX);
-        let loopback_server = watch::Sender::new(None);
+        let server_configs = watch::Sender::new(None);
         let last_caller = watch::Sender::new(None);
         let acceptor = tokio::spawn(accept_loop(
             quic.clone(),
-            loopback_server.subscribe(),
+            server_configs.subscribe(),
             sender,
             last_caller.clone(),
         ));
@@ -258,7 +258,7 @@ impl Endpoint {
             identity: RwLock::new(None),
             ready: Mutex::new(ready),
             acceptor,
-            loopback_server,
+            server_configs,
             incarnation: rand::random::<u64>().max(1),
             heartbeat: watch::Sender::default(),
             dismissal: watch::Sender::new(None),
@@ -334,7 +334,7 @@ impl Endpoint {
                 config.transport_config(transport::client_transport(
                     self.options,
                     heartbeat,
-                    transport::Path::to(addr),
+                    Path::to(addr),
                 ));
                 config
             }
@@ -344,7 +344,18 @@ impl Endpoint {
             Alpn::Kv => configs.kv.clone(),
             Alpn::Join => self.client_config(None, alpn, own_ca(&configs.identity))?,
         };
-        self.dial(addr, alpn, config, expected_node).await
+        self.dial(addr, alpn, (config, Path::Network), expected_node).await
+    }
+
+    /// Opens an [`Alpn::Peer`] link whose windows suit a long round trip. They cost more memory.
+    pub(super) async fn connect_long(
+        &self,
+        addr: SocketAddr,
+        node: &NodeId,
+    ) -> Result<Link, EndpointError> {
+        let configs = self.identity.read().clone().ok_or(EndpointError::NoIdentity)?;
+        let config = transport::long_client_config(configs.peer.clone(), self.options);
+        self.dial(addr, Alpn::Peer, (config, Path::Long), Some(node)).await
     }
 
     /// Dials all addresses of `node` at once, and returns the first link.
@@ -366,7 +377,7 @@ impl Endpoint {
         ca_sha256: [u8; 32],
     ) -> Result<Link, EndpointError> {
         let config = self.client_config(None, Alpn::Join, Trust::Digest(ca_sha256))?;
-        self.dial(addr, Alpn::Join, config, None).await
+        self.dial(addr, Alpn::Join, (config, Path::Network), None).await
     }
 
     /// Reports the address of each host that attempts a handshake, whether or not it is trusted.
@@ -401,7 +412,7 @@ impl Endpoint {
         &self,
         addr: SocketAddr,
         alpn: Alpn,
-        config: quinn::ClientConfig,
+        (config, path): (quinn::ClientConfig, Path),
         expected_node: Option<&NodeId>,
     ) -> Result<Link, EndpointError> {
         let configs = self.identity.read().clone().filter(|_| alpn != Alpn::Join);
@@ -425,7 +436,7 @@ impl Endpoint {
             connection.close(VarInt::from_u32(CLOSE_ROLE), b"role");
             return Err(EndpointError::Role { addr, peer, alpn });
         }
-        transport::raise_limits(&connection, alpn, true);
+        transport::raise_limits(&connection, alpn, path, true);
         Ok(Link { connection, alpn, peer: Some(peer), _join_permit: None })
     }
 }
@@ -453,7 +464,7 @@ pub fn issued_by(connection: &quinn::Connection, ca: &[u8]) -> bool {
 /// Accepts connections and runs each handshake in its own task.
 async fn accept_loop(
     quic: quinn::Endpoint,
-    loopback_server: watch::Receiver<Option<Arc<quinn::ServerConfig>>>,
+    server_configs: watch::Receiver<Option<transport::ServerConfigs>>,
     ready: mpsc::Sender<Link>,
     last_caller: watch::Sender<Option<SocketAddr>>,
 ) {
@@ -473,13 +484,14 @@ async fn accept_loop(
         let (ready, joins) = (ready.clone(), joins.clone());
         let last_caller = last_caller.clone();
         let addr = incoming.remote_address();
-        let for_loopback = loopback_server.borrow().clone();
-        let connecting = match (transport::Path::to(addr), for_loopback) {
-            (transport::Path::Loopback, Some(config)) => incoming.accept_with(config),
-            _ => incoming.accept(),
+        let path = Path::of(&incoming);
+        let config = server_configs.borrow().as_ref().and_then(|configs| configs.of(path));
+        let connecting = match config {
+            Some(config) => incoming.accept_with(config),
+            None => incoming.accept(),
         };
         tokio::spawn(async move {
-            let accepted = accept_link(connecting, addr, joins).await;
+            let accepted = accept_link(connecting, (addr, path), joins).await;
             // A forged sender never responds.
             if !matches!(
                 accepted,
@@ -507,7 +519,7 @@ async fn accept_loop(
 
 async fn accept_link(
     connecting: Result<quinn::Connecting, quinn::ConnectionError>,
-    addr: SocketAddr,
+    (addr, path): (SocketAddr, Path),
     joins: Arc<Semaphore>,
 ) -> Result<Link, EndpointError> {
     let handshake = |source| EndpointError::Handshake { addr, source };
@@ -538,7 +550,7 @@ async fn accept_link(
         }
         (_, Some(peer)) => Some(peer),
     };
-    transport::raise_limits(&connection, alpn, false);
+    transport::raise_limits(&connection, alpn, path, false);
     Ok(Link { connection, alpn, peer, _join_permit: join_permit })
 }
 

@@ -6,6 +6,7 @@
 use super::close_reason::CloseReason;
 use super::directory::Directory;
 use super::endpoint::{Alpn, Endpoint, EndpointError};
+use super::transport::LONG_ROUND_TRIP;
 use bramble_core::model::NodeId;
 use bramble_io::{FrameError, read_frame, write_frame};
 use futures_util::stream::FuturesUnordered;
@@ -364,7 +365,16 @@ async fn race(
             Ok(link) => {
                 // An outgoing link always has a peer, because the handshake fails without one.
                 let Some(peer) = link.peer else { continue };
-                return Ok((link.connection, peer.role));
+                drop(dials);
+                let connection = link.connection;
+                // QUIC fixes the windows of streams in the handshake, so they take a new link.
+                if alpn == Alpn::Peer
+                    && connection.rtt() >= LONG_ROUND_TRIP
+                    && let Ok(long) = endpoint.connect_long(connection.remote_address(), node).await
+                {
+                    return Ok((long.connection, peer.role));
+                }
+                return Ok((connection, peer.role));
             }
             Err(error) => reasons.push(error_chain(&error)),
         }

@@ -27,8 +27,17 @@ const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 const LINK_WINDOW_BYTES: u32 = 64 * 1024;
 const LINK_WINDOW_AGENT_BYTES: u32 = 512 * 1024;
 const LINK_WINDOW_RAFT_BYTES: u32 = 1024 * 1024;
-/// Receive window of a link that carries images.
+/// Receive window of a link that carries images, volumes or keys.
 const LINK_WINDOW_PEER_BYTES: u32 = 2 * 1024 * 1024;
+/// A stream carries one window per round trip. Above this time, that would limit a fast network.
+pub(super) const LONG_ROUND_TRIP: Duration = Duration::from_millis(10);
+/// The windows of [`Path::Long`].
+const STREAM_WINDOW_LONG_BYTES: u32 = 3 * 1024 * 1024;
+const LINK_WINDOW_LONG_BYTES: u32 = 3 * STREAM_WINDOW_LONG_BYTES;
+const SEND_WINDOW_LONG_BYTES: u64 = 4 * 1024 * 1024;
+/// The start of the first connection ID on [`Path::Long`], because a server must choose its stream windows
+/// before the handshake. The link window still limits a peer until it is authenticated.
+const LONG_ID_PREFIX: &[u8] = b"long";
 /// Receive window of a link that carries API requests. It is the sum of all stream windows, so that
 /// a client that stops reading cannot block other clients.
 const LINK_WINDOW_API_BYTES: u32 = STREAMS_API_MAX * STREAM_WINDOW_BYTES;
@@ -59,6 +68,8 @@ pub(super) enum Path {
     Network,
     /// Most of QUIC's cost is per packet, so a master and its own agent use larger ones.
     Loopback,
+    /// A network with a long round trip, for images and volumes.
+    Long,
 }
 
 impl Path {
@@ -66,11 +77,29 @@ impl Path {
         if addr.ip().to_canonical().is_loopback() { Self::Loopback } else { Self::Network }
     }
 
-    /// The size is probed, because a loopback port can be forwarded to another host.
+    pub fn of(incoming: &quinn::Incoming) -> Self {
+        if incoming.orig_dst_cid().starts_with(LONG_ID_PREFIX) {
+            Self::Long
+        } else {
+            Self::to(incoming.remote_address())
+        }
+    }
+
     fn mtu_discovery(self) -> Option<MtuDiscoveryConfig> {
         let mut discovery = MtuDiscoveryConfig::default();
-        discovery.upper_bound(LOOPBACK_PACKET_BYTES).minimum_change(LOOPBACK_PACKET_BYTES / 8);
-        (self == Self::Loopback).then_some(discovery)
+        // The size is probed here too, because a loopback port can be forwarded to another host.
+        if self == Self::Loopback {
+            discovery.upper_bound(LOOPBACK_PACKET_BYTES).minimum_change(LOOPBACK_PACKET_BYTES / 8);
+        }
+        (self != Self::Network).then_some(discovery)
+    }
+
+    /// Returns the receive window of a stream, and the send window of the link.
+    fn windows(self) -> (u32, u64) {
+        match self {
+            Self::Network | Self::Loopback => (STREAM_WINDOW_BYTES, SEND_WINDOW_BYTES),
+            Self::Long => (STREAM_WINDOW_LONG_BYTES, SEND_WINDOW_LONG_BYTES),
+        }
     }
 }
 
@@ -124,12 +153,13 @@ impl ConnectionIdGenerator for RandomIdGenerator {
 }
 
 fn transport_config(options: EndpointOptions, heartbeat: Heartbeat, path: Path) -> TransportConfig {
+    let (stream_window, send_window) = path.windows();
     let mut transport = TransportConfig::default();
     transport
         .max_idle_timeout(IdleTimeout::try_from(IDLE_TIMEOUT + heartbeat.extra_silence()).ok())
-        .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
+        .stream_receive_window(VarInt::from_u32(stream_window))
         .receive_window(VarInt::from_u32(LINK_WINDOW_BYTES))
-        .send_window(SEND_WINDOW_BYTES)
+        .send_window(send_window)
         .max_concurrent_bidi_streams(VarInt::from_u32(STREAMS_MAX))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .datagram_receive_buffer_size(Some(DATAGRAM_BYTES))
@@ -159,6 +189,17 @@ pub(super) fn client_config(
     config
 }
 
+pub(super) fn long_client_config(
+    mut config: quinn::ClientConfig,
+    options: EndpointOptions,
+) -> quinn::ClientConfig {
+    let id = || ConnectionId::new(&[LONG_ID_PREFIX, &rand::random::<[u8; 16]>()].concat());
+    config
+        .transport_config(client_transport(options, Heartbeat::MIN, Path::Long))
+        .initial_dst_cid_provider(Arc::new(id));
+    config
+}
+
 pub(super) fn server_config(
     crypto: Arc<quinn::crypto::rustls::QuicServerConfig>,
     options: EndpointOptions,
@@ -172,20 +213,39 @@ pub(super) fn server_config(
     config
 }
 
-pub(super) fn loopback_server_config(
-    mut config: quinn::ServerConfig,
-    options: EndpointOptions,
-) -> Arc<quinn::ServerConfig> {
-    config.transport_config(Arc::new(transport_config(options, Heartbeat::MAX, Path::Loopback)));
-    Arc::new(config)
+/// The server configurations for the paths other than [`Path::Network`].
+#[derive(Debug)]
+pub(super) struct ServerConfigs {
+    loopback: Arc<quinn::ServerConfig>,
+    long: Arc<quinn::ServerConfig>,
+}
+
+impl ServerConfigs {
+    pub fn new(base: &quinn::ServerConfig, options: EndpointOptions) -> Self {
+        let config = |path| {
+            let mut config = base.clone();
+            config.transport_config(Arc::new(transport_config(options, Heartbeat::MAX, path)));
+            Arc::new(config)
+        };
+        Self { loopback: config(Path::Loopback), long: config(Path::Long) }
+    }
+
+    pub fn of(&self, path: Path) -> Option<Arc<quinn::ServerConfig>> {
+        match path {
+            Path::Network => None,
+            Path::Loopback => Some(self.loopback.clone()),
+            Path::Long => Some(self.long.clone()),
+        }
+    }
 }
 
 /// Raises the limits of a link once its peer is authenticated.
-pub(super) fn raise_limits(connection: &quinn::Connection, alpn: Alpn, dialled: bool) {
+pub(super) fn raise_limits(connection: &quinn::Connection, alpn: Alpn, path: Path, dialled: bool) {
     let (streams, window) = match alpn {
         Alpn::Agent if dialled => (STREAMS_AGENT_MAX, LINK_WINDOW_AGENT_BYTES),
         Alpn::Agent => (STREAMS_AGENT_MAX, LINK_WINDOW_BYTES),
         Alpn::Api => (STREAMS_API_MAX, LINK_WINDOW_API_BYTES),
+        Alpn::Peer if path == Path::Long => (STREAMS_AGENT_MAX, LINK_WINDOW_LONG_BYTES),
         Alpn::Peer => (STREAMS_AGENT_MAX, LINK_WINDOW_PEER_BYTES),
         Alpn::Raft => (STREAMS_RAFT_MAX, LINK_WINDOW_RAFT_BYTES),
         Alpn::Kv => (STREAMS_KV_MAX, LINK_WINDOW_PEER_BYTES),

@@ -144,7 +144,7 @@ async fn only_joining_works_without_a_certificate() {
         }));
         let config = uncertified.client_config(None, alpn, trust).expect("configures");
         let link = uncertified
-            .dial(addr(&master), alpn, config, None)
+            .dial(addr(&master), alpn, (config, Path::Network), None)
             .await
             .expect("the handshake succeeds");
         assert_eq!(closed_by_peer(&link).await, CLOSE_NO_CERTIFICATE);
@@ -154,7 +154,10 @@ async fn only_joining_works_without_a_certificate() {
         ..NodeTrustStore::default()
     }));
     let config = uncertified.client_config(None, Alpn::Join, trust).expect("configures");
-    let link = uncertified.dial(addr(&master), Alpn::Join, config, None).await.expect("connects");
+    let link = uncertified
+        .dial(addr(&master), Alpn::Join, (config, Path::Network), None)
+        .await
+        .expect("connects");
     assert!(link.peer.is_some());
     let accepted = master.accept().await.expect("accepts");
     assert_eq!((accepted.alpn, accepted.peer), (Alpn::Join, None));
@@ -407,4 +410,20 @@ async fn a_retired_ca_identifies_a_new_master_but_admits_only_members_in_their_r
     let returning = bind(member);
     let _link = returning.connect(at, Alpn::Agent, None).await.unwrap();
     assert_eq!(master.accept().await.unwrap().alpn, Alpn::Agent);
+}
+
+#[tokio::test]
+async fn a_long_link_has_megabytes_in_flight_in_both_directions() {
+    let ca = ca();
+    let ((master, server), (agent, _)) =
+        (endpoint(&ca, NodeRole::Master), endpoint(&ca, NodeRole::Agent));
+    let (dialled, accepted) =
+        tokio::join!(agent.connect_long(addr(&master), &server.node_id), master.accept());
+    let (dialled, accepted) = (dialled.expect("connects"), accepted.expect("accepts"));
+    // Neither side reads, so these writes end only if the windows hold them.
+    let data = vec![0; 3 << 20];
+    let (mut send, _unread) = dialled.connection.open_bi().await.expect("opens");
+    send.write_all(&data).await.expect("writes");
+    let (mut send, _also_unread) = accepted.connection.accept_bi().await.expect("accepts");
+    send.write_all(&data).await.expect("writes");
 }

@@ -50,8 +50,8 @@ impl Endpoint {
         let (api, peer, kv) = (client(Alpn::Api)?, client(Alpn::Peer)?, client(Alpn::Kv)?);
         let configs = Arc::new(ClientConfigs { identity, agent, raft, api, peer, kv });
         *self.identity.write() = Some(configs);
-        self.loopback_server
-            .send_replace(Some(transport::loopback_server_config(server.clone(), self.options)));
+        self.server_configs
+            .send_replace(Some(transport::ServerConfigs::new(&server, self.options)));
         self.quic.set_server_config(Some(server));
         Ok(())
     }
