@@ -157,6 +157,8 @@ bench)
     need iptables iptables "Docker, the reference for Compose projects"
     need dmsetup dmsetup "has a library that Docker needs"
     need restic restic "a backup program to compare with"
+    need crun crun "a container runtime to compare with"
+    need strace strace "counts flushes and programs"
     need rsync rsync "a file transfer to compare with"
     need etcd etcd-server "a key-value store to compare with"
     need qemu-storage-daemon qemu-system-common "emulates a slow SD card"

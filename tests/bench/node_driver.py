@@ -25,8 +25,11 @@ class Api:
         self.port = port
         self.timeout = timeout
 
+    def connection(self, timeout: float) -> http.client.HTTPConnection:
+        return http.client.HTTPConnection(self.address, self.port, timeout=timeout)
+
     def send(self, method: str, path: str, body: object, timeout: float | None) -> tuple[int, bytes]:
-        connection = http.client.HTTPConnection(self.address, self.port, timeout=timeout or self.timeout)
+        connection = self.connection(timeout or self.timeout)
         with contextlib.closing(connection):
             text = None if body is None else json.dumps(body)
             connection.request(method, path, text, {"Content-Type": "application/json"})
@@ -129,8 +132,7 @@ class Node(Api):
 
     def start_app(self, app: dict[str, object]) -> float:
         """Returns the seconds until all tasks run. Polling would take CPU time from the starts."""
-        stream, requests = (http.client.HTTPConnection(self.address, self.port, timeout=PATIENCE_S)
-                            for _ in range(2))
+        stream, requests = self.connection(PATIENCE_S), self.connection(PATIENCE_S)
         with contextlib.closing(stream), contextlib.closing(requests):
             stream.request("GET", "/v2/events?event_type=status_update_event",
                            headers={"Accept": "text/event-stream"})

@@ -3,7 +3,7 @@
 
 usage: run.py BINARY [--quick] [--idle SECONDS] [--generator PATH]
               [--only one|many|gateway|services|jobs|frameworks|scaling|network|volumes|backup|kv|slow|
-                      node-loss|unattended|idle-writes|access|nomad|
+                      node-loss|unattended|idle-writes|access|counts|long-link|nomad|
                       docker|docker-compose|coexistence|scale|scale-10000]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
@@ -14,6 +14,7 @@ wireguard-go (`network`), replicated volumes beside rsync (`volumes`), and the k
 `scale` and `scale-10000`, with simulated agents, run only on request.
 `unattended` measures growth, the journal and old logs. `idle-writes` takes two hours, and runs on request.
 `access` rotates keys under load, and compares the API and the overlay with the previous release.
+`counts` has the cost of one start, job run and check, beside crun. `long-link` moves a volume at 40 ms.
 `nomad` compares one node with HashiCorp Nomad, if Nomad is installed, and `docker` a cold deploy with
 Docker. `docker-compose` compares `compose up`, and measures service addresses.
 `coexistence` measures self-repair, a VPS in front of home nodes, and `docker ps`.
@@ -45,11 +46,13 @@ import backup  # noqa: E402
 import cluster  # noqa: E402
 import coexistence  # noqa: E402
 import compose  # noqa: E402
+import counts  # noqa: E402
 import docker  # noqa: E402
 import frameworks  # noqa: E402
 import gateway  # noqa: E402
 import jobs  # noqa: E402
 import kv  # noqa: E402
+import long_link  # noqa: E402
 import network  # noqa: E402
 import node_loss  # noqa: E402
 import nomad  # noqa: E402
@@ -73,7 +76,7 @@ parser.add_argument("binary")
 parser.add_argument("--quick", action="store_true")
 parser.add_argument("--only",
                     choices=["one", "many", "gateway", "services", "jobs", "scaling", "network", "volumes",
-                             "node-loss", "unattended", "idle-writes", "access",
+                             "node-loss", "unattended", "idle-writes", "access", "counts", "long-link",
                              "backup", "frameworks", "kv", "slow", "nomad", "docker", "docker-compose",
                              "coexistence", "scale", "scale-10000"])
 parser.add_argument("--generator", default="target/release/bramble-load", type=os.path.abspath)
@@ -275,6 +278,8 @@ def benchmarks() -> list[tuple[str, Benchmark]]:
         ("unattended", unattended.measure),
         ("idle-writes", unattended.measure_idle),
         ("access", access.measure),
+        ("counts", counts.measure),
+        ("long-link", long_link.measure),
         ("kv", kv.measure),
         ("slow", slow.measure),
         ("nomad", nomad.measure),
