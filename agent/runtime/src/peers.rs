@@ -8,9 +8,11 @@ mod blobs;
 use crate::images::Images;
 use crate::streams::{REQUEST_BYTES_MAX, StreamError, Streams};
 use bramble_core::model::NodeId;
-use bramble_net::{Directory, FrameError, Link, Peer, read_frame_within, write_frame};
+use bramble_net::{
+    Directory, FrameError, Link, Peer, RecvStream, SendStream, quic_stream, read_frame_within,
+    write_frame,
+};
 use bramble_protocol::peer::{PEER_REQUEST_BYTES_MAX, PeerReply, PeerRequest};
-use quinn::{RecvStream, SendStream};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use thiserror::Error;
@@ -83,10 +85,9 @@ impl PeerServer {
         loop {
             tokio::select! {
                 accepted = link.connection.accept_bi() => {
-                    let Ok((mut send, receive)) = accepted else { return };
+                    let Ok((mut send, receive)) = accepted.map(quic_stream) else { return };
                     let Ok(permit) = Arc::clone(&self.requests).try_acquire_owned() else {
-                        // Fails only if the stream is closed already.
-                        let _ = send.reset(REFUSED.into());
+                        send.reset(REFUSED);
                         continue;
                     };
                     let (peers, peer) = (Arc::clone(self), peer.cloned());
@@ -96,9 +97,9 @@ impl PeerServer {
                             tracing::debug!(error, "peer request failed");
                             // Reset the stream so that the peer does not mistake a partial response
                             // for a complete one.
-                            let _ = send.reset(REFUSED.into());
+                            send.reset(REFUSED);
                         } else {
-                            let _ = send.finish();
+                            send.finish();
                         }
                         drop(permit);
                     });

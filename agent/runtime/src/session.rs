@@ -19,7 +19,8 @@ use crate::reconciler::ReconcilerHandle;
 use crate::streams::Streams;
 use bramble_core::model::{AdvertisedAddress, Agent, NodeId};
 use bramble_net::{
-    Alpn, CloseReason, Directory, Endpoint, EndpointError, FrameError, Link, wait_for_silence,
+    Alpn, CloseReason, Directory, Endpoint, EndpointError, FrameError, Link, quic_stream,
+    wait_for_silence,
 };
 use bramble_protocol::message::{AssignmentSet, NodeObservation};
 use futures_util::StreamExt;
@@ -374,23 +375,24 @@ impl Drop for CloseOnDrop {
     }
 }
 
-/// Serves the streams that the master opens on the connection.
+/// Serves the streams that the master opens on the connection, or within this process.
 async fn serve_streams(
     connection: &quinn::Connection,
     streams: &Arc<Streams>,
     stream_tasks: &mut JoinSet<()>,
 ) -> quinn::ConnectionError {
+    let mut local = streams.endpoint.get().map(|endpoint| endpoint.listen_locally());
     loop {
-        tokio::select! {
+        let (send, receive) = tokio::select! {
+            // QUIC limits the number of open streams.
             accepted = connection.accept_bi() => match accepted {
-                // QUIC limits the number of open streams.
-                Ok((send, receive)) => {
-                    let streams = Arc::clone(streams);
-                    stream_tasks.spawn(async move { streams.serve(send, receive).await });
-                }
+                Ok(stream) => quic_stream(stream),
                 Err(error) => return error,
             },
-            Some(_) = stream_tasks.join_next() => {}
-        }
+            Some(stream) = async { local.as_mut()?.recv().await } => stream,
+            Some(_) = stream_tasks.join_next() => continue,
+        };
+        let streams = Arc::clone(streams);
+        stream_tasks.spawn(async move { streams.serve(send, receive).await });
     }
 }

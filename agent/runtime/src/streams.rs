@@ -20,10 +20,12 @@ use crate::runtime::Runtime;
 use crate::sandboxes::Sandboxes;
 use crate::usage::UsageMeter;
 use crate::volumes::{VolumeError, Volumes};
-use bramble_net::{Endpoint, FrameError, NodeProbeResult, probe, read_frame_within, write_frame};
+use bramble_net::{
+    Endpoint, FrameError, NodeProbeResult, RecvStream, SendStream, probe, read_frame_within,
+    write_frame,
+};
 use bramble_protocol::message::{StreamReply, StreamRequest};
 use bramble_protocol::native::ResolvedImage;
-use quinn::{RecvStream, SendStream};
 use std::sync::{Arc, OnceLock};
 use thiserror::Error;
 
@@ -69,8 +71,7 @@ impl Streams {
         if let Err(error) = result {
             tracing::debug!(error = &error as &dyn std::error::Error, "stream failed");
         }
-        // Fails only if the reader has gone, in which case there is nothing to finish.
-        let _ = send.finish();
+        send.finish();
     }
 
     async fn handle_stream(
@@ -102,14 +103,14 @@ impl Streams {
                 tokio::select! {
                     outcome = serve => outcome,
                     // The reader has closed its end.
-                    _ = reader_closed => Ok(()),
+                    () = reader_closed => Ok(()),
                 }
             }
             StreamRequest::QueryLogs(query) => {
                 let reader_closed = send.stopped();
                 tokio::select! {
                     outcome = logs::serve_query(self.sandboxes.clone(), self.task_states.clone(), query, send) => outcome,
-                    _ = reader_closed => Ok(()),
+                    () = reader_closed => Ok(()),
                 }
             }
             StreamRequest::Exec { task_id, command, tty, rows, columns, bulk, options } => {
@@ -122,7 +123,7 @@ impl Streams {
                             outcome = exec::serve(session, bulk, receive, send) => outcome,
                             // A command without output would never notice the closed stream, so
                             // drop its session to kill it.
-                            _ = reader_closed => Ok(()),
+                            () = reader_closed => Ok(()),
                         }
                     }
                     Err(error) => send_error(send, &error).await,
@@ -205,7 +206,7 @@ impl Streams {
                         Err(error) => StreamReply::NotFound(error.reason_for(&reference)),
                     },
                     // The update was cancelled.
-                    _ = send.stopped() => return Ok(()),
+                    () = send.stopped() => return Ok(()),
                 };
                 Ok(write_frame(send, &reply).await?)
             }
@@ -214,7 +215,7 @@ impl Streams {
                 write_frame(send, &StreamReply::Ready).await?;
                 let inspected = tokio::select! {
                     inspected = Box::pin(self.images.inspect(&reference, refresh, login.as_ref())) => inspected,
-                    _ = send.stopped() => return Ok(()),
+                    () = send.stopped() => return Ok(()),
                 };
                 let failed = |error: ImageError| ResolvedImage {
                     error: Some(error.reason()),

@@ -11,6 +11,7 @@ use super::close_reason::CloseReason;
 use super::pki::certificate::{CertificateError, Peer, peer_of};
 use super::pki::identity::{Identity, IdentityError};
 use super::port::Port;
+use super::stream::{Stream, local_stream};
 use super::tls::{self, NodeTrustStore, TlsError, Trust};
 use super::transport::{self, Path};
 use bramble_core::model::NodeId;
@@ -194,6 +195,8 @@ pub struct Endpoint {
     /// Notified when this node has changed to another CA.
     renewed: watch::Sender<()>,
     last_caller: watch::Sender<Option<SocketAddr>>,
+    /// Passes streams from this node's master to its agent.
+    local_agent: parking_lot::Mutex<Option<mpsc::UnboundedSender<Stream>>>,
     /// Directory in which a renewed identity is stored.
     directory: OnceLock<PathBuf>,
 }
@@ -266,6 +269,7 @@ impl Endpoint {
             trust_update: parking_lot::Mutex::default(),
             renewed: watch::Sender::default(),
             last_caller,
+            local_agent: parking_lot::Mutex::default(),
             directory: OnceLock::new(),
         };
         if let Some(identity) = identity {
@@ -388,6 +392,19 @@ impl Endpoint {
     /// Returns the next incoming link, or `None` once the endpoint is closed.
     pub async fn accept(&self) -> Option<Link> {
         self.ready.lock().await.recv().await
+    }
+
+    /// Returns the streams that [`Endpoint::open_local`] opens from now on.
+    pub fn listen_locally(&self) -> mpsc::UnboundedReceiver<Stream> {
+        let (sender, streams) = mpsc::unbounded_channel();
+        *self.local_agent.lock() = Some(sender);
+        streams
+    }
+
+    /// Opens a stream to the agent in this process, if it listens.
+    pub fn open_local(&self) -> Option<Stream> {
+        let (client, server) = local_stream();
+        self.local_agent.lock().as_ref()?.send(server).ok().map(|()| client)
     }
 
     /// Closes every link and notifies the peers, waiting at most a second for them.

@@ -19,6 +19,7 @@ mod pki;
 mod port;
 mod probe;
 mod silence;
+mod stream;
 mod tls;
 mod transport;
 
@@ -73,4 +74,5 @@ pub use pki::web_tls::{
 pub use port::Port;
 pub use probe::{NodeProbeResult, probe};
 pub use silence::wait_for_silence;
+pub use stream::{RecvStream, SendStream, Stream, quic_stream};
 pub use transport::widen_agent_link;

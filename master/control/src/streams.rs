@@ -1,7 +1,9 @@
 //! Lets the API open log, exec and image streams to agents without depending on the dispatcher.
 
 use bramble_core::model::{AgentId, NodeId, Snapshot};
-use bramble_net::{Alpn, Links, read_data, read_frame, write_frame};
+use bramble_net::{
+    Alpn, Links, RecvStream, SendStream, Stream, quic_stream, read_data, read_frame, write_frame,
+};
 use bramble_protocol::message::{StreamReply, StreamRequest};
 use bramble_protocol::peer::PeerRequest;
 use bramble_protocol::volume::VolumeOutcome;
@@ -12,8 +14,8 @@ use thiserror::Error;
 
 /// A bidirectional stream whose request the agent accepted with `StreamReply::Ready`.
 pub struct AgentStream {
-    pub send: quinn::SendStream,
-    pub receive: quinn::RecvStream,
+    pub send: SendStream,
+    pub receive: RecvStream,
 }
 
 #[derive(Debug, Error)]
@@ -34,7 +36,7 @@ impl AgentStream {
     /// Sends a request on a new stream. `framed` is the request in the format that the peer
     /// expects.
     pub async fn request(
-        (mut send, mut receive): (quinn::SendStream, quinn::RecvStream),
+        (mut send, mut receive): Stream,
         framed: &impl serde::Serialize,
         agent: &AgentId,
     ) -> Result<AgentStream, StreamError> {
@@ -81,7 +83,7 @@ impl AgentStream {
         let agent = node.agent();
         let opened = links.open(node, Alpn::Peer).await;
         let streams = opened.map_err(|error| StreamError::no_response(&agent, &error))?;
-        AgentStream::request(streams, &PeerRequest::Node(request), &agent).await
+        AgentStream::request(quic_stream(streams), &PeerRequest::Node(request), &agent).await
     }
 }
 

@@ -10,7 +10,7 @@ use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Longest wait before a test fails.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -117,7 +117,7 @@ impl Node {
         if matches!(mode, ServeMode::Agent) {
             return self.peers.serve(link).await;
         }
-        while let Ok((send, receive)) = link.connection.accept_bi().await {
+        while let Ok((send, receive)) = link.connection.accept_bi().await.map(quic_stream) {
             let (node, mode) = (Arc::clone(self), mode.clone());
             let connection = link.connection.clone();
             tokio::spawn(
@@ -139,18 +139,18 @@ impl Node {
             let PeerRequest::Image { reference } = request else { unreachable!() };
             let reply = blobs::describe(&self.images, "scripted", &reference).await;
             write_frame(&mut send, &reply).await.unwrap();
-            return send.finish().unwrap();
+            return send.finish();
         };
         let (file, size) = self.images.blob(&digest).await.unwrap().expect("the node has the blob");
         let mut bytes = Vec::new();
         tokio::fs::File::from_std(file).read_to_end(&mut bytes).await.unwrap();
         if bytes.len() < CONTENT_BYTES {
             blobs::send(&self.images, &digest, offset, &mut send).await.unwrap();
-            return send.finish().unwrap();
+            return send.finish();
         }
         if matches!(mode, ServeMode::BusyOnce) && self.busy.fetch_add(1, Ordering::SeqCst) == 0 {
             write_frame(&mut send, &PeerReply::Busy).await.unwrap();
-            return send.finish().unwrap();
+            return send.finish();
         }
         self.requested_offsets.lock().push(offset);
         write_frame(&mut send, &PeerReply::Blob { size }).await.unwrap();
@@ -176,7 +176,7 @@ impl Node {
                 return;
             }
         }
-        send.finish().unwrap();
+        send.finish();
     }
 }
 

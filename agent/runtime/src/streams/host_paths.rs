@@ -5,13 +5,12 @@ use crate::disk_bound;
 use crate::host_access::resolve;
 use crate::volumes::PathReplacement;
 use bramble_core::model::PathGrant;
-use bramble_net::write_frame;
+use bramble_net::{RecvStream, SendStream, write_frame};
 use bramble_protocol::backup::{PathStatus, PathStep};
 use bramble_protocol::message::StreamReply;
 use bramble_protocol::native::RestoredPath;
 use bramble_protocol::settings::how_to_allow;
 use bramble_protocol::volume::VolumeRequest;
-use quinn::{RecvStream, SendStream};
 use serde::Serialize;
 
 async fn respond(send: &mut SendStream, response: impl Serialize) -> Result<(), StreamError> {

@@ -5,13 +5,12 @@ use super::StreamError;
 use super::images::{CountingReader, PROGRESS_INTERVAL};
 use bramble_image_format::control::{Disk, Disks, Purpose, REPLY_BYTES_MAX, Reply, Request, Slots};
 use bramble_image_format::layout::{SOCKET, UPDATE_DIR};
-use bramble_net::{Link, read_frame_within, write_frame};
+use bramble_net::{Link, RecvStream, SendStream, quic_stream, read_frame_within, write_frame};
 use bramble_protocol::message::{
     DiskChange, DiskUse, LoadProgress, OsDisk, OsDisks, OsReply, OsRequest, OsSlots, StreamReply,
     StreamRequest,
 };
 use bramble_protocol::peer::{PEER_REQUEST_BYTES_MAX, PeerReply, PeerRequest};
-use quinn::{RecvStream, SendStream};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -193,15 +192,14 @@ async fn receive(file: impl AsyncRead, path: &Path) -> io::Result<()> {
 /// Serves requests from another master on a node without an agent, until the link closes. The
 /// caller has verified that the peer is a master.
 pub async fn serve_masters(system: Arc<InitClient>, link: Link) {
-    while let Ok((mut send, receive)) = link.connection.accept_bi().await {
+    while let Ok((mut send, receive)) = link.connection.accept_bi().await.map(quic_stream) {
         let system = Arc::clone(&system);
         tokio::spawn(async move {
             if let Err(error) = handle_stream(&system, &mut send, receive).await {
                 let error: &dyn std::error::Error = &error;
                 tracing::debug!(error, "request from another master failed");
             }
-            // Fails only if the reader has gone, in which case there is nothing to finish.
-            let _ = send.finish();
+            send.finish();
         });
     }
 }

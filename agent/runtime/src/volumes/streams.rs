@@ -1,9 +1,9 @@
-//! The streams that carry requests and data. They are QUIC streams, except in the simulation.
+//! The streams that carry requests and data. The simulation has its own.
 
 use super::VolumeError;
 use super::disk::Pending;
 use bramble_core::model::{AgentId, NodeId};
-use bramble_net::{Alpn, Links};
+use bramble_net::{Alpn, Links, RecvStream, quic_stream};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// The QUIC error code with which a receiver stops a stream.
@@ -18,10 +18,9 @@ pub trait Incoming: AsyncRead + Unpin + Send {
     fn refuse_rest(&mut self);
 }
 
-impl Incoming for quinn::RecvStream {
+impl Incoming for RecvStream {
     fn refuse_rest(&mut self) {
-        // Fails if the stream has already ended.
-        let _ = self.stop(STOPPED.into());
+        self.stop(STOPPED);
     }
 }
 
@@ -36,7 +35,7 @@ impl Peers for Links {
     fn dial<'a>(&'a self, to: &'a AgentId) -> Pending<'a, Stream> {
         Box::pin(async move {
             let opening = self.open(&NodeId::new(to.as_str()), Alpn::Peer).await;
-            let (send, receive) = opening.map_err(VolumeError::transfer)?;
+            let (send, receive) = quic_stream(opening.map_err(VolumeError::transfer)?);
             Ok::<Stream, _>((Box::new(send), Box::new(receive)))
         })
     }

@@ -81,9 +81,9 @@ impl Input {
             }
             return;
         };
-        match receive.read_chunk(RELAY_BYTES, true).await {
+        match receive.read_chunk(RELAY_BYTES).await {
             Ok(Some(chunk)) => self.items.extend(
-                splitter.push(&chunk.bytes).into_iter().filter(|line| query.admits(line)).map(item),
+                splitter.push(&chunk).into_iter().filter(|line| query.admits(line)).map(item),
             ),
             end => {
                 self.items.extend(splitter.flush().filter(|line| query.admits(line)).map(item));

@@ -162,9 +162,8 @@ async fn relay(
             }
         }
     };
-    // These calls fail only if the stream is already closed, which is the desired outcome.
-    let _ = agent.send.finish();
-    let _ = agent.receive.stop(0u32.into());
+    agent.send.finish();
+    agent.receive.stop(0);
     result
 }
 

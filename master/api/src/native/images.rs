@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
+use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 
 /// QUIC error code for an aborted upload.
@@ -310,7 +311,7 @@ fn find_agent(call: &RequestContext, name: &str) -> Result<AgentId, ApiError> {
 async fn relay(
     mut archive: Body,
     mut upload: Upload,
-    receivers: Vec<(AgentId, quinn::RecvStream)>,
+    receivers: Vec<(AgentId, bramble_net::RecvStream)>,
     lines: &mpsc::Sender<LoadLine>,
     names: Option<&NameRecorder>,
 ) {
@@ -342,16 +343,16 @@ async fn relay(
     let _ = lines.send(last).await;
 }
 
-/// The send streams of an upload. Unfinished streams are reset on drop, because quinn would finish
-/// them normally and a truncated archive would look complete.
+/// The send streams of an upload. Unfinished streams are reset on drop, because they would be
+/// finished normally and a truncated archive would look complete.
 #[derive(Default)]
-struct Upload(Vec<quinn::SendStream>);
+struct Upload(Vec<bramble_net::SendStream>);
 
 impl Upload {
     /// Sends the whole archive to every agent and finishes the streams.
     async fn copy(&mut self, archive: &mut Body) -> Result<(), String> {
         while let Some(chunk) = body::next(archive).await.map_err(|error| error.to_string())? {
-            let writes = self.0.iter_mut().map(|send| send.write_chunk(chunk.clone()));
+            let writes = self.0.iter_mut().map(|send| send.write_all(&chunk));
             for result in join_all(writes).await {
                 // An agent that stops reading sends the reason in its last frame.
                 if let Err(error) = result {
@@ -360,15 +361,14 @@ impl Upload {
             }
         }
         for mut send in self.0.drain(..) {
-            // This fails only if the agent has already closed the stream.
-            let _ = send.finish();
+            send.finish();
         }
         Ok(())
     }
 
     fn abort(&mut self) {
         for mut send in self.0.drain(..) {
-            let _ = send.reset(ABORTED.into());
+            send.reset(ABORTED);
         }
     }
 }
@@ -385,7 +385,7 @@ type LoadFailure = (fn(String) -> LoadLine, String);
 /// Relays an agent's progress until it reports a result.
 async fn follow_progress(
     agent_index: usize,
-    mut receive: quinn::RecvStream,
+    mut receive: bramble_net::RecvStream,
     progress: &Progress<'_>,
 ) -> Result<Vec<ImageSummary>, LoadFailure> {
     loop {

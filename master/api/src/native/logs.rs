@@ -128,12 +128,12 @@ fn is_starting(state: &State, task_id: &TaskId) -> bool {
     })
 }
 
-/// Dropping the result closes both halves of the QUIC stream, which notifies the agent that the
+/// Dropping the result closes both halves of the stream, which notifies the agent that the
 /// reader is gone.
 fn relay(stream: AgentStream) -> Output {
     let next = |mut stream: AgentStream| async move {
-        let chunk = stream.receive.read_chunk(RELAY_BYTES, true).await?;
-        Ok(chunk.map(|chunk| (chunk.bytes, stream)))
+        let chunk = stream.receive.read_chunk(RELAY_BYTES).await?;
+        Ok(chunk.map(|chunk| (chunk, stream)))
     };
     stream::try_unfold(stream, next).boxed()
 }

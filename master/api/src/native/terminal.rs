@@ -65,13 +65,15 @@ async fn relay_session(browser: WebSocket, agent: AgentStream) {
             }
         }
     }
-    // These calls fail only if the stream is already closed.
-    let _ = send.finish();
-    let _ = receive.stop(0u32.into());
+    send.finish();
+    receive.stop(0);
 }
 
 /// Forwards the browser's input to the command until the browser disconnects.
-async fn forward_input(browser: &mut SplitStream<WebSocket>, command: &mut quinn::SendStream) {
+async fn forward_input(
+    browser: &mut SplitStream<WebSocket>,
+    command: &mut bramble_net::SendStream,
+) {
     while let Some(Ok(message)) = browser.next().await {
         let input = match message {
             Message::Binary(bytes) => ExecInput::Stdin(bytes.to_vec()),
@@ -89,7 +91,7 @@ async fn forward_input(browser: &mut SplitStream<WebSocket>, command: &mut quinn
 
 /// Forwards the command's output to the browser until the command exits.
 async fn forward_output(
-    command: &mut quinn::RecvStream,
+    command: &mut bramble_net::RecvStream,
     mut browser: SplitSink<WebSocket, Message>,
 ) {
     loop {

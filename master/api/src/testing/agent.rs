@@ -84,7 +84,8 @@ impl OpenStream for Agents {
         Box::pin(async move {
             let link = self.link.as_ref().filter(|_| agent.as_str() == AGENT);
             let Some(link) = link else { return Err(StreamError::AgentNotConnected(agent)) };
-            let (mut send, mut receive) = link.connection.open_bi().await.unwrap();
+            let opened = link.connection.open_bi().await.unwrap();
+            let (mut send, mut receive) = bramble_net::quic_stream(opened);
             write_frame(&mut send, &request).await.unwrap();
             match read_frame(&mut receive).await.unwrap().unwrap() {
                 StreamReply::Ready => Ok(AgentStream { send, receive }),

@@ -19,13 +19,13 @@ const INPUT_BYTES: usize = 64 * 1024;
 
 /// The standard input of a command. The command is killed when both halves are dropped.
 pub struct Input {
-    send: quinn::SendStream,
+    send: bramble_net::SendStream,
     /// Set once the agent has sent a bulk frame, which shows that it can read them.
     reads_bulk: Arc<AtomicBool>,
 }
 
 pub struct Output {
-    receive: quinn::RecvStream,
+    receive: bramble_net::RecvStream,
     reads_bulk: Arc<AtomicBool>,
     errors: Vec<u8>,
 }

@@ -483,10 +483,15 @@ impl Dispatcher {
         }
         let session = self.sessions().get(&agent_id).and_then(|s| s.link.connection().cloned());
         if let Some(session) = session {
+            let is_local = self.node_id.as_ref().is_some_and(|id| id.agent() == agent_id);
+            let links = self.links.as_ref().filter(|_| is_local);
+            if let Some(stream) = links.and_then(|links| links.endpoint().open_local()) {
+                return AgentStream::request(stream, &request, &agent_id).await;
+            }
             if request.has_unbounded_response() {
                 bramble_net::widen_agent_link(&session);
             }
-            let opened = session.open_bi().await;
+            let opened = session.open_bi().await.map(bramble_net::quic_stream);
             let streams = opened.map_err(|error| StreamError::no_response(&agent_id, &error))?;
             return AgentStream::request(streams, &request, &agent_id).await;
         }
