@@ -55,6 +55,7 @@ pub use kernel::netlink::{
 };
 pub use kernel::nft::{NftError, has_table, nft, remove_table};
 pub use kernel::nft_content::fingerprint as table_fingerprint;
+pub use kernel::nft_elements::{Element, Field, TableChange};
 pub use kernel::nft_table::OwnedTable;
 pub use kernel::overlay;
 pub use kernel::ports_in_use::{

@@ -248,7 +248,7 @@ pub async fn self_test() -> io::Result<()> {
     let layout =
         Layout { transport, bridge: "check0", subnets, exclusive: subnets, unreachable: &[] };
     let run = async {
-        nft(&Rules::of(&topology, &layout).script(None)).await?;
+        nft(&Rules::of(&topology, &layout).script()).await?;
         let links = Netlink::open()?;
         let mut host = Host::read(&links, remote, None).await?;
         let interface = host.set_addresses(&links, subnet).await?;

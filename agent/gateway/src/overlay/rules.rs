@@ -8,8 +8,9 @@ use bramble_core::services::{ServedPort, Topology, VIP_RANGE, fingerprint};
 use bramble_net::overlay::{
     ALL_INTERFACES, DOCKER_RESOLVER, TABLE, TASK_INTERFACE_PREFIX, TUNNEL_INTERFACE,
 };
+use bramble_net::{Element, Field, TableChange};
 use bramble_protocol::gateway::{DNS_PORT, REDIRECTED_DNS_PORT};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::net::Ipv4Addr;
 
@@ -29,40 +30,48 @@ pub(super) struct Layout<'a> {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rules {
-    /// The table without the elements of `sets` and the rules of the chains `members` and `services`.
+    /// The table without `elements`, the sets of networks and the rules of the chains `members` and `services`.
     skeleton: String,
-    sets: BTreeMap<String, BTreeSet<String>>,
+    /// The names of the networks' sets.
+    networks: BTreeSet<String>,
+    elements: BTreeSet<Element>,
     /// The set of a network, one of its service addresses, and the tasks that get new connections.
     forwards: Vec<(String, Ipv4Addr, Vec<Ipv4Addr>)>,
 }
 
 impl Rules {
     pub fn of(topology: &Topology, layout: &Layout<'_>) -> Rules {
-        let texts = |all: &BTreeSet<_>| all.iter().map(ToString::to_string).collect();
-        let networks =
-            topology.networks.iter().map(|(name, members)| (network_set(name), texts(members)));
-        let mut sets: BTreeMap<String, BTreeSet<String>> = networks.collect();
-        sets.insert("internal".into(), texts(&topology.internal));
-        let port = |(address, udp, port): &ServedPort| {
-            format!("{address} . {} . {port}", if *udp { "udp" } else { "tcp" })
+        let mut elements = BTreeSet::new();
+        let mut add = |set: &str, key: &[Field]| {
+            elements.insert(Element { set: set.into(), key: key.into(), value: Vec::new() });
         };
-        sets.insert("served".into(), topology.served.iter().map(port).collect());
-        let served_to =
-            topology.served_to.iter().map(|(node, ports)| format!("{node} . {}", port(ports)));
-        sets.insert("served_to".into(), served_to.collect());
-        sets.insert(
-            "service_addresses".into(),
-            topology.services.keys().map(|(_, address)| address.to_string()).collect(),
-        );
-        sets.insert(
-            "hairpin".into(),
-            topology.tasks.iter().map(|task| format!("{task} . {task}")).collect(),
-        );
+        let port = |&(address, udp, port): &ServedPort| {
+            [Field::Address(address), if udp { Field::Udp } else { Field::Tcp }, Field::Port(port)]
+        };
+        for (name, members) in &topology.networks {
+            let set = network_set(name);
+            members.iter().for_each(|member| add(&set, &[Field::Address(*member)]));
+        }
+        topology.internal.iter().for_each(|task| add("internal", &[Field::Address(*task)]));
+        topology.tasks.iter().for_each(|task| add("hairpin", &[Field::Address(*task); 2]));
+        topology.served.iter().for_each(|served| add("served", &port(served)));
+        for (node, served) in &topology.served_to {
+            add("served_to", &[&[Field::Address(*node)], &port(served)[..]].concat());
+        }
+        for (_, address) in topology.services.keys() {
+            add("service_addresses", &[Field::Address(*address)]);
+        }
+        let networks = topology.networks.keys().map(|name| network_set(name)).collect();
         let forwards =
             topology.forwards(layout.unreachable).filter(|(.., tasks)| !tasks.is_empty());
         let forwards =
             forwards.map(|(network, address, tasks)| (network_set(network), address, tasks));
-        Rules { skeleton: skeleton(topology, layout), sets, forwards: forwards.collect() }
+        Rules {
+            skeleton: skeleton(topology, layout),
+            networks,
+            elements,
+            forwards: forwards.collect(),
+        }
     }
 
     /// Returns each service address with each task that it forwards to.
@@ -73,8 +82,13 @@ impl Rules {
             .collect()
     }
 
-    /// Returns the nft commands that update the table from `before`, or replace it.
-    pub fn script(&self, before: Option<&Rules>) -> String {
+    /// Returns the nft commands that replace the table.
+    pub fn script(&self) -> String {
+        self.change(None).script(TABLE)
+    }
+
+    /// Returns the change that updates the table from `before`, or replaces it.
+    pub fn change(&self, before: Option<&Rules>) -> TableChange {
         let before = before.filter(|before| before.skeleton == self.skeleton);
         let mut text = match before {
             Some(_) => String::new(),
@@ -83,20 +97,20 @@ impl Rules {
         let empty = Rules::default();
         let before = before.unwrap_or(&empty);
         let mut line = |command: String| _ = writeln!(text, "{command}");
-        let (networks, old_networks) = (self.networks(), before.networks());
+        let (networks, old_networks) = (&self.networks, &before.networks);
         let has_other_forwards = self.forwards != before.forwards;
         if has_other_forwards {
             line(format!("flush chain {TABLE} services"));
         }
         if networks != old_networks {
             line(format!("flush chain {TABLE} members"));
-            for set in old_networks.difference(&networks) {
+            for set in old_networks.difference(networks) {
                 line(format!("delete set {TABLE} {set}"));
             }
-            for set in networks.difference(&old_networks) {
+            for set in networks.difference(old_networks) {
                 line(format!("add set {TABLE} {set} {{ type ipv4_addr; }}"));
             }
-            for set in &networks {
+            for set in networks {
                 line(format!(
                     "add rule {TABLE} members ip saddr @{set} ip daddr @{set} goto member_pair"
                 ));
@@ -119,21 +133,10 @@ impl Rules {
                 "add rule {TABLE} services ip daddr {address} ip saddr @{set} dnat to {target}"
             ));
         }
-        let none = BTreeSet::new();
-        for (set, elements) in &self.sets {
-            let old = before.sets.get(set).unwrap_or(&none);
-            for (operation, changed) in [("delete", old - elements), ("add", elements - old)] {
-                if !changed.is_empty() {
-                    let list = changed.into_iter().collect::<Vec<_>>().join(", ");
-                    line(format!("{operation} element {TABLE} {set} {{ {list} }}"));
-                }
-            }
-        }
-        text
-    }
-
-    fn networks(&self) -> BTreeSet<&String> {
-        self.sets.keys().filter(|name| name.starts_with(NETWORK_SET_PREFIX)).collect()
+        let mut change = TableChange::between(&before.elements, &self.elements);
+        // The elements of a deleted set are gone with it.
+        change.deleted.retain(|it| networks.contains(&it.set) || !old_networks.contains(&it.set));
+        TableChange { commands: text, ..change }
     }
 }
 

@@ -159,8 +159,8 @@ impl Session {
         let rules = Rules::of(topology, &layout);
         if (inspect && !self.table.is_intact()) || self.rules.as_ref() != Some(&rules) {
             let before = self.rules.take();
-            let update = before.as_ref().map(|before| rules.script(Some(before)));
-            self.table.write(update, || rules.script(None)).await?;
+            let update = before.as_ref().map(|before| rules.change(Some(before)));
+            self.table.write(update, || rules.script()).await?;
             let removed =
                 &before.map(|before| before.forwarded()).unwrap_or_default() - &rules.forwarded();
             if !removed.is_empty() {

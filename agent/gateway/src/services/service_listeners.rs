@@ -156,7 +156,9 @@ impl ServiceListeners {
         let owned = match self.ruleset.as_mut().filter(|(owned, _)| owned.name() == table) {
             Some((owned, before)) => {
                 if *before != rules || !owned.is_intact() {
-                    owned.write(Some(rules.script(table, Some(before))), replacement).await?;
+                    owned
+                        .write(Some(rules.script(table, Some(before)).into()), replacement)
+                        .await?;
                 }
                 std::mem::replace(owned, OwnedTable::new(table))
             }

@@ -9,6 +9,7 @@ pub(super) mod forwarding;
 pub(super) mod netlink;
 pub(super) mod nft;
 pub(crate) mod nft_content;
+pub(crate) mod nft_elements;
 pub(crate) mod nft_table;
 pub mod overlay;
 pub(super) mod ports_in_use;

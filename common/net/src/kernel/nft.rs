@@ -6,7 +6,7 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket,
 };
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::process::Stdio;
 use thiserror::Error;
 use tokio::io::AsyncWriteExt;
@@ -18,6 +18,10 @@ const DIRECTORIES: [&str; 3] = ["", "/usr/sbin/", "/sbin/"];
 const ALERT_CHARS_MAX: usize = 300;
 /// The kernel sends at most 32 KiB of a listing at once.
 const RECEIVE_BYTES: usize = 32 * 1024;
+/// `NFNL_SUBSYS_NFTABLES`.
+const SUBSYSTEM: u8 = 10;
+/// The netlink header and that of nfnetlink.
+const HEADER_BYTES: usize = 20;
 
 /// The `NFT_MSG_GET*` requests of `linux/netfilter/nf_tables.h`.
 #[derive(Clone, Copy)]
@@ -133,6 +137,25 @@ pub(crate) fn generation() -> io::Result<u32> {
     counter.copied().map(u32::from_be_bytes).ok_or(io::ErrorKind::InvalidData.into())
 }
 
+/// Returns a request to the nftables subsystem.
+pub(super) fn message(kind: u16, flags: i32, family: i32, content: &[u8]) -> io::Result<Vec<u8>> {
+    let length = u32::try_from(HEADER_BYTES + content.len()).map_err(io::Error::other)?;
+    let mut message = length.to_ne_bytes().to_vec();
+    message.extend_from_slice(&kind.to_ne_bytes());
+    message.extend_from_slice(&((libc::NLM_F_REQUEST | flags) as u16).to_ne_bytes());
+    // The sequence number and port ID are 0, because a socket is used only once.
+    message.extend_from_slice(&[0; 8]);
+    // Only the start and the end of a batch need the subsystem here.
+    message.extend_from_slice(&[family as u8, 0, 0, SUBSYSTEM]);
+    message.extend_from_slice(content);
+    Ok(message)
+}
+
+pub(super) fn netlink_socket() -> io::Result<OwnedFd> {
+    let flags = SockFlag::SOCK_CLOEXEC;
+    Ok(socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkNetFilter)?)
+}
+
 /// Sends one nfnetlink message, and returns the attributes of the object or, with `dump`, of all objects.
 pub(super) fn request(
     kind: Message,
@@ -140,21 +163,9 @@ pub(super) fn request(
     filter: &[u8],
     dump: bool,
 ) -> io::Result<Vec<Vec<u8>>> {
-    const SUBSYSTEM: u16 = 10 << 8;
-    /// The netlink header and that of nfnetlink.
-    const HEADER_BYTES: usize = 20;
-    let length = u32::try_from(HEADER_BYTES + filter.len()).map_err(io::Error::other)?;
-    let flags = libc::NLM_F_REQUEST | if dump { libc::NLM_F_DUMP } else { 0 };
-    let mut message = length.to_ne_bytes().to_vec();
-    message.extend_from_slice(&(SUBSYSTEM | kind as u16).to_ne_bytes());
-    message.extend_from_slice(&(flags as u16).to_ne_bytes());
-    // The sequence number and port ID are 0, because the socket sends only one request.
-    message.extend_from_slice(&[0; 8]);
-    message.extend_from_slice(&[family as u8, 0, 0, 0]);
-    message.extend_from_slice(filter);
-    let flags = SockFlag::SOCK_CLOEXEC;
-    let netlink =
-        socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkNetFilter)?;
+    let flags = if dump { libc::NLM_F_DUMP } else { 0 };
+    let message = message(u16::from_be_bytes([SUBSYSTEM, kind as u8]), flags, family, filter)?;
+    let netlink = netlink_socket()?;
     let fd = netlink.as_raw_fd();
     sendto(fd, &message, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
     let (mut buffer, mut objects) = (vec![0; if dump { RECEIVE_BYTES } else { 1024 }], Vec::new());

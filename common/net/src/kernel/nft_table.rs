@@ -2,6 +2,7 @@
 
 use super::nft::{NftError, generation, nft, remove_table};
 use super::nft_content::fingerprint;
+use super::nft_elements::TableChange;
 
 /// Remembers the content that this process has written, so that any other content is noticed.
 #[derive(Debug)]
@@ -59,14 +60,14 @@ impl OwnedTable {
         self.written.is_some()
     }
 
-    /// Runs the script `update` if the table is intact, and otherwise `replacement`, which must not depend on
-    /// the table's content.
+    /// Applies `update` if the table is intact, and otherwise the script `replacement`, which must not
+    /// depend on the table's content.
     ///
     /// # Errors
     /// nft is missing, or rejects the replacement.
     pub async fn write(
         &mut self,
-        update: Option<String>,
+        update: Option<TableChange>,
         replacement: impl FnOnce() -> String,
     ) -> Result<(), NftError> {
         let before = generation().ok();
@@ -74,7 +75,8 @@ impl OwnedTable {
         // The caller may be cancelled while nft runs.
         let was_contended = self.written.take().is_some_and(|written| written.is_contended);
         let is_updated = match update {
-            Some(script) => nft(&script).await.is_ok(),
+            Some(change) if change.suits_netlink() => change.send(&self.name).await.is_ok(),
+            Some(change) => nft(&change.script(&self.name)).await.is_ok(),
             None => false,
         };
         if !is_updated {

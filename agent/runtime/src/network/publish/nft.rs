@@ -4,9 +4,9 @@
 
 use super::{PortMaps, PublishError, Transport};
 use crate::network::address::Subnet;
-use bramble_net::OwnedTable;
+use bramble_net::{Element, Field, OwnedTable, TableChange};
 use bramble_protocol::gateway::DNS_PORT;
-use std::fmt::Write;
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::Ipv4Addr;
 
@@ -22,7 +22,7 @@ pub struct NftPublisher {
     remote_ranges: Vec<(Ipv4Addr, Ipv4Addr)>,
     table: String,
     /// The ports that this process last wrote to the table.
-    written: Option<PortMaps>,
+    written: Option<BTreeSet<Element>>,
     owned: OwnedTable,
 }
 
@@ -64,13 +64,11 @@ impl NftPublisher {
         )
     }
 
-    /// Returns the declaration of the table. Priorities are numeric because nft 1.0.6 does not
+    /// Returns the table with empty maps. Priorities are numeric because nft 1.0.6 does not
     /// accept `dstnat` in the output hook.
-    fn script(&self, maps: &PortMaps) -> String {
+    fn script(&self) -> String {
         let (table, bridge, subnet) = (&self.table, &self.bridge, self.subnet);
         let reject_chains = self.reject_chains();
-        let tcp = map_text("tcp_ports", Transport::Tcp, maps);
-        let udp = map_text("udp_ports", Transport::Udp, maps);
         let dnat_rules = "\
             fib daddr type local meta l4proto tcp dnat to tcp dport map @tcp_ports\n    \
             fib daddr type local meta l4proto udp dnat to udp dport map @udp_ports";
@@ -81,7 +79,9 @@ impl NftPublisher {
         format!(
             "\
 table ip {table} {{
-{tcp}{udp}{reject_chains}  chain guard {{
+  map tcp_ports {{ type inet_service : ipv4_addr . inet_service; }}
+  map udp_ports {{ type inet_service : ipv4_addr . inet_service; }}
+{reject_chains}  chain guard {{
     type filter hook prerouting priority -300; policy accept;
     iifname \"{bridge}\" ip daddr 127.0.0.0/8 drop
   }}
@@ -105,18 +105,6 @@ table ip {table} {{
         )
     }
 
-    /// Returns a script that changes the table but keeps its maps. Deleting the table, even within
-    /// one transaction, makes lookups fail for a moment, which refuses new connections to any port.
-    fn update(&self, before: &PortMaps, maps: &PortMaps) -> String {
-        let table = &self.table;
-        let mut script = format!("flush table ip {table}\n");
-        for ((transport, port), _) in before.iter().filter(|(key, to)| maps.get(key) != Some(to)) {
-            let map = if *transport == Transport::Tcp { "tcp_ports" } else { "udp_ports" };
-            let _ = writeln!(script, "delete element ip {table} {map} {{ {port} }}");
-        }
-        script + &self.script(maps)
-    }
-
     pub fn bridge(&self) -> &str {
         &self.bridge
     }
@@ -126,13 +114,18 @@ table ip {table} {{
     /// # Errors
     /// nft is missing, or the kernel rejects the table.
     pub async fn replace(&mut self, maps: &PortMaps) -> Result<(), PublishError> {
-        let update = self.written.take().map(|before| self.update(&before, maps));
-        let (table, declaration) = (self.table.clone(), self.script(maps));
-        let replacement =
-            || format!("table ip {table} {{}}\ndelete table ip {table}\n{declaration}");
+        let elements = elements(maps);
+        // Deleting the table, even within one transaction, refuses new connections to any port for a moment.
+        let update = self.written.take().map(|before| TableChange::between(&before, &elements));
+        let (table, declaration) = (self.table.clone(), self.script());
+        let replacement = || {
+            let commands = format!("table ip {table} {{}}\ndelete table ip {table}\n{declaration}");
+            let added = elements.iter().cloned().collect();
+            TableChange { added, ..commands.into() }.script(&format!("ip {table}"))
+        };
         let written = self.owned.write(update, replacement).await;
         written.map_err(|source| PublishError::Table { table, source })?;
-        self.written = Some(maps.clone());
+        self.written = Some(elements);
         // Enable this only after writing the table, whose `guard` chain blocks container access to
         // the host's loopback.
         fs::write(self.route_localnet(), "1")
@@ -178,56 +171,22 @@ fn table_name(bridge: &str) -> String {
     format!("bramble_{}", bridge.chars().map(sanitize).collect::<String>())
 }
 
-fn map_text(name: &str, transport: Transport, maps: &PortMaps) -> String {
-    let mut elements = String::new();
-    for ((_, port), to) in maps.iter().filter(|((kind, _), _)| *kind == transport) {
-        let separator = if elements.is_empty() { "" } else { ", " };
-        // Writing to a String cannot fail.
-        let _ = write!(elements, "{separator}{port} : {} . {}", to.ip(), to.port());
-    }
-    let line =
-        if elements.is_empty() { elements } else { format!("    elements = {{ {elements} }}\n") };
-    format!("  map {name} {{\n    type inet_service : ipv4_addr . inet_service\n{line}  }}\n")
+fn elements(maps: &PortMaps) -> BTreeSet<Element> {
+    let elements = maps.iter().map(|((transport, port), to)| Element {
+        set: if *transport == Transport::Tcp { "tcp_ports" } else { "udp_ports" }.into(),
+        key: vec![Field::Port(*port)],
+        value: vec![Field::Address(*to.ip()), Field::Port(to.port())],
+    });
+    elements.collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::net::SocketAddrV4;
 
     #[test]
     fn table_names_hold_only_word_characters() {
         assert_eq!(table_name("bramble0"), "bramble_bramble0");
         assert_eq!(table_name("br-0.1"), "bramble_br_0_1");
-    }
-
-    #[test]
-    fn an_update_deletes_only_the_ports_that_changed() {
-        let subnet = "10.9.0.0/24".parse().unwrap();
-        let port =
-            |port, last| ((Transport::Tcp, port), SocketAddrV4::new([10, 9, 0, last].into(), 80));
-        let (before, after) = ([port(1, 2), port(2, 3), port(3, 4)], [port(1, 2), port(2, 5)]);
-        let script =
-            NftPublisher::new("b", subnet, Vec::new()).update(&before.into(), &after.into());
-        let deletions: Vec<_> =
-            script.lines().filter_map(|line| line.strip_prefix("delete ")).collect();
-        assert_eq!(
-            deletions,
-            ["element ip bramble_b tcp_ports { 2 }", "element ip bramble_b tcp_ports { 3 }"]
-        );
-    }
-
-    #[test]
-    fn maps_are_written_per_transport() {
-        let to = |last, port| SocketAddrV4::new(Ipv4Addr::new(10, 9, 0, last), port);
-        let maps = PortMaps::from([
-            ((Transport::Tcp, 8080), to(2, 80)),
-            ((Transport::Tcp, 8081), to(3, 80)),
-            ((Transport::Udp, 53), to(2, 5353)),
-        ]);
-        let tcp = map_text("t", Transport::Tcp, &maps);
-        assert!(tcp.contains("elements = { 8080 : 10.9.0.2 . 80, 8081 : 10.9.0.3 . 80 }"), "{tcp}");
-        assert!(map_text("u", Transport::Udp, &maps).contains("{ 53 : 10.9.0.2 . 5353 }"));
-        assert!(!map_text("t", Transport::Tcp, &PortMaps::new()).contains("elements"));
     }
 }
