@@ -1,12 +1,9 @@
 //! The load generator of the benchmarks.
 
-mod container;
-
 use anyhow::Result;
 use bramble_net::JoinToken;
 use clap::Parser;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 
 #[derive(Parser)]
 enum Command {
@@ -25,28 +22,10 @@ enum Command {
         #[arg(long)]
         gateways: Option<u32>,
     },
-    /// Start containers with libcontainer alone, and print the milliseconds that each start took.
-    ///
-    /// The containers are removed when standard input is closed.
-    Containers {
-        /// A directory whose `rootfs` contains /bin/sleep
-        bundle: PathBuf,
-        /// The prefix of the containers' cgroups
-        #[arg(long)]
-        cgroup: PathBuf,
-        #[arg(long)]
-        count: u32,
-    },
 }
 
 fn main() -> Result<()> {
-    match Command::parse() {
-        Command::Containers { bundle, cgroup, count } => {
-            container::time_starts(&bundle, &cgroup, count)
-        }
-        Command::Agents { master, token, count, gateways } => {
-            let print = |counters: &str| println!("{counters}");
-            bramble_load::simulate_agents(master, token, count, gateways.unwrap_or(count), print)
-        }
-    }
+    let Command::Agents { master, token, count, gateways } = Command::parse();
+    let print = |counters: &str| println!("{counters}");
+    bramble_load::simulate_agents(master, token, count, gateways.unwrap_or(count), print)
 }
