@@ -95,6 +95,9 @@ bench: release ## Measure speed and memory
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *docker* ]] || ! command -v apt-get >/dev/null || \
 		{ $(ROOT) tests/acceptance/oracle/install.sh servers && \
 		$(ROOT) tests/bench/debian-root.sh target/conformance/docker/debian.tar python3,perl; } || echo "Docker could not be installed."
+	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *instructions* ]] || ! command -v apt-get >/dev/null || \
+		{ $(ROOT) tests/bench/debian-root.sh target/conformance/docker/debian.tar python3,perl && \
+		tests/bench/instructions/build.sh; } || echo "The instruction counter could not be built."
 	$(ROOT) python3 tests/bench/run.py $$(cat target/bramble-path) \
 		--generator "$$(cross/build.sh "" bramble-load)" $(ARGS)
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *jobs* ]] || \

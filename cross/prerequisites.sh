@@ -159,6 +159,7 @@ bench)
     need restic restic "a backup program to compare with"
     need crun crun "a container runtime to compare with"
     need strace strace "counts flushes and programs"
+    need qemu-aarch64 qemu-user "counts the instructions of a Raspberry Pi"
     need rsync rsync "a file transfer to compare with"
     need etcd etcd-server "a key-value store to compare with"
     need qemu-storage-daemon qemu-system-common "emulates a slow SD card"

@@ -3,7 +3,7 @@
 
 usage: run.py BINARY [--quick] [--idle SECONDS] [--generator PATH]
               [--only one|many|gateway|services|jobs|frameworks|scaling|network|volumes|backup|kv|slow|
-                      node-loss|unattended|idle-writes|access|counts|long-link|nomad|
+                      node-loss|unattended|idle-writes|access|counts|long-link|instructions|nomad|
                       docker|docker-compose|coexistence|scale|scale-10000]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
@@ -15,6 +15,7 @@ wireguard-go (`network`), replicated volumes beside rsync (`volumes`), and the k
 `unattended` measures growth, the journal and old logs. `idle-writes` takes two hours, and runs on request.
 `access` rotates keys under load, and compares the API and the overlay with the previous release.
 `counts` has the cost of one start, job run and check, beside crun. `long-link` moves a volume at 40 ms.
+`instructions` counts the aarch64 instructions of a pull.
 `nomad` compares one node with HashiCorp Nomad, if Nomad is installed, and `docker` a cold deploy with
 Docker. `docker-compose` compares `compose up`, and measures service addresses.
 `coexistence` measures self-repair, a VPS in front of home nodes, and `docker ps`.
@@ -55,6 +56,7 @@ import long_link  # noqa: E402
 import network  # noqa: E402
 import node_loss  # noqa: E402
 import nomad  # noqa: E402
+import pull_instructions  # noqa: E402
 import scale  # noqa: E402
 import scaling  # noqa: E402
 import service_addresses  # noqa: E402
@@ -76,6 +78,7 @@ parser.add_argument("--quick", action="store_true")
 parser.add_argument("--only",
                     choices=["one", "many", "gateway", "services", "jobs", "scaling", "network", "volumes",
                              "node-loss", "unattended", "idle-writes", "access", "counts", "long-link",
+                             "instructions",
                              "backup", "frameworks", "kv", "slow", "nomad", "docker", "docker-compose",
                              "coexistence", "scale", "scale-10000"])
 parser.add_argument("--generator", default="target/release/bramble-load", type=os.path.abspath)
@@ -255,6 +258,7 @@ def benchmarks() -> list[tuple[str, Benchmark]]:
         ("access", access.measure),
         ("counts", counts.measure),
         ("long-link", long_link.measure),
+        ("instructions", pull_instructions.measure),
         ("kv", kv.measure),
         ("slow", slow.measure),
         ("nomad", nomad.measure),
