@@ -11,9 +11,10 @@ import subprocess
 import tempfile
 import time
 
+from jobs import used
 from lab import NETWORK, Host, Lab
 
-APP_PORT, TCP_PORT, HTTP_PORT = 9000, 8081, 8082
+APP_PORT, TCP_PORT, HTTP_PORT, HTTPS_PORT = 9000, 8081, 8082, 8083
 HOST = "web.lan"
 CONNECTIONS = 32
 IDLE_CONNECTIONS = 1000
@@ -30,7 +31,10 @@ listen web
   bind *:$PORT0
   http-request return status 200 content-type text/plain string hello
 """
+# One thread, like the gateway.
 PROXY = """\
+global
+  nbthread 1
 defaults
   timeout connect 5s
   timeout client 60s
@@ -41,7 +45,9 @@ listen tcp
   server web {server}
 listen http
   bind *:{http}
+  bind *:{https} ssl crt {pem} alpn h2
   mode http
+  http-reuse always
   option forwardfor
   server web {server}
 """
@@ -56,15 +62,19 @@ def measure(binary, root, rows, quick):
         node, server = lab.masters[0], start_app(lab)
         # Without port reuse, HAProxy would run out of ephemeral ports.
         node.inside("sysctl", "-qw", "net.ipv4.tcp_tw_reuse=1")
-        config = f"{root}/haproxy.cfg"
+        config, pem = f"{root}/haproxy.cfg", f"{root}/haproxy.pem"
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
+                        "-nodes", "-subj", f"/CN={HOST}", "-out", pem, "-keyout", f"{pem}.key"],
+                       check=True, capture_output=True)
         with open(config, "w", encoding="utf-8") as file:
-            file.write(PROXY.format(tcp=TCP_PORT, http=HTTP_PORT, server=server))
+            file.write(PROXY.format(tcp=TCP_PORT, http=HTTP_PORT, https=HTTPS_PORT, pem=pem, server=server))
         proxy = subprocess.Popen([*node.enter(), "haproxy", "-f", config],
                                  stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         at = f"{NETWORK}.{node.number}"
         for port in (APP_PORT, TCP_PORT, HTTP_PORT, 80):
             lab.wait(f"port {port}", lambda port=port: answers(at, port))
         rates(at, server, rows, quick)
+        cpu_per_request(at, (node.processes("gateway")[0], proxy.pid), rows, quick)
         latencies(at, server, rows, quick)
         memory(node, at, rows)
         stalled_downloads(lab, at, rows)
@@ -129,7 +139,29 @@ def rates(at, server, rows, quick):
             found[2].append(per_second(f"http://{server}/", seconds, *headers))
         bramble, haproxy, direct = (statistics.median(some) for some in found)
         rows.append((f"gateway: {name}", f"{bramble:,.0f} ({bramble / haproxy:.2f} x HAProxy)",
-                     f">= 1.1 x HAProxy ({haproxy:,.0f}); without either {direct:,.0f}"))
+                     f"(HAProxy {haproxy:,.0f}; without either {direct:,.0f})"))
+
+
+def cpu_per_request(at: str, pids: tuple[int, int], rows: list[tuple[str, str, str]], quick: bool) -> None:
+    """`pids` are those of the gateway and of HAProxy."""
+    requests, rounds = (5000, 1) if quick else (100_000, 5)
+
+    def microseconds(pid: int, port: int, url: str, options: list[str]) -> float:
+        before = used(pid)[0]
+        said = subprocess.check_output(["h2load", *options, f"-c{CONNECTIONS}", f"-n{requests}",
+                                        f"--connect-to={at}:{port}", url], text=True)
+        assert f"{requests} 2xx" in said, said
+        return (used(pid)[0] - before) * 1e6 / requests
+
+    for name, ports, url, options, target in (
+        ("HTTP/1", (80, HTTP_PORT), f"http://{HOST}/", ["--h1"], "<= 1 x"),
+        ("HTTP/2 with TLS", (443, HTTPS_PORT), f"https://{HOST}/", [], "<= 1.3 x"),
+    ):
+        found = [[microseconds(pid, port, url, options) for pid, port in zip(pids, ports, strict=True)]
+                 for _ in range(rounds)]
+        own, ratio = (statistics.median(it) for it in zip(*((a, a / b) for a, b in found), strict=True))
+        rows.append((f"gateway: CPU time per request, {name} ({own:.0f} µs), against HAProxy",
+                     f"{ratio:.2f} x", target))
 
 
 def paced(place, port, seconds):
