@@ -40,6 +40,8 @@ pub(crate) enum RegistryAuth {
 /// The result of a search for credentials.
 pub(crate) struct Credentials {
     pub auth: RegistryAuth,
+    /// The config that has these credentials.
+    pub source: Option<String>,
     /// A config whose entry has its password in a credential store.
     pub skipped: Option<String>,
 }
@@ -102,11 +104,11 @@ pub(crate) fn find(
         let Login { name, docker_config } = login?;
         match entry(&name, &docker_config, hosts, repository)? {
             Some(RegistryAuth::Anonymous) => skipped = Some(name),
-            Some(auth) => return Ok(Credentials { auth, skipped }),
+            Some(auth) => return Ok(Credentials { auth, source: Some(name), skipped }),
             None => {}
         }
     }
-    Ok(Credentials { auth: RegistryAuth::Anonymous, skipped })
+    Ok(Credentials { auth: RegistryAuth::Anonymous, source: None, skipped })
 }
 
 /// Returns the registries that the node's file has entries for.
@@ -201,6 +203,7 @@ mod tests {
         for (repository, token) in [("a/x", "a"), ("b/x", "b"), ("b/c/x", "c"), ("bb/x", "h")] {
             assert_eq!(find("h", repository).auth, RegistryAuth::Bearer(token.into()));
         }
+        assert_eq!(find("h", "x").source.as_deref(), Some("file"));
         assert_eq!(find("stored", "x").skipped.as_deref(), Some("file"));
     }
 

@@ -317,6 +317,13 @@ mod tests {
                 "{variable} {url}"
             );
         }
+        let fallback = Some(HttpProxy { url: &shared, exceptions: &["*.lan".into()] });
+        let builder =
+            http_client(Trust::System).no_proxy().resolve("nas.lan", ([127, 0, 0, 1], 0).into());
+        let client =
+            proxy::proxies(|_| None, fallback).into_iter().fold(builder, ClientBuilder::proxy);
+        let request = client.build().unwrap().get(local.replace("127.0.0.1", "nas.lan"));
+        assert_eq!(request.send().await.unwrap().status(), 200);
     }
 
     #[tokio::test]

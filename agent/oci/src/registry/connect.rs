@@ -151,6 +151,9 @@ impl Endpoint {
         let api = Url::parse(&format!("{scheme}://{host}/v2/"))
             .map_err(|_| PullError::Address(host.into()))?;
         let mut subject = self.subject.clone();
+        if let Some(config) = &credentials.source {
+            subject.login_advice = format!("The credentials came from {config}");
+        }
         if let Some(config) = &credentials.skipped {
             subject.login_advice += &format!(
                 ". The entry in {config} was skipped, because its password is in a credential store"

@@ -220,6 +220,10 @@ impl PullError {
             PullError::NotFound { registry, .. } => {
                 format!("{registry} is not a registry: /v2/ does not exist there (status 404)")
             }
+            PullError::UnknownCa { registry, .. } => format!(
+                "the certificate of registry {registry} is signed by an unknown CA. `bramble registry \
+                 trust` needs the certificate of that CA, or the registry's own if it is self-signed"
+            ),
             PullError::Tls { registry, source, .. } => {
                 format!("the TLS connection to registry {registry} was refused: {source}")
             }
@@ -241,7 +245,15 @@ pub(super) fn root_cause(error: reqwest::Error) -> String {
         _ if error.is_timeout() => "timed out. Check the network and firewalls".into(),
         _ => {
             let chain = std::iter::successors(Some(&error as &dyn Error), |&error| error.source());
-            chain.last().map(ToString::to_string).unwrap_or_default()
+            let cause = chain.last().map(ToString::to_string).unwrap_or_default();
+            // hyper does not export this error's type.
+            match cause.strip_prefix("tunnel error: ") {
+                Some(why) => format!(
+                    "the proxy refused the connection ({why}). Check `registry-proxy`, or the node's \
+                     HTTPS_PROXY"
+                ),
+                None => cause,
+            }
         }
     }
 }

@@ -206,7 +206,8 @@ impl Registry {
     async fn mirrors(&self, reference: &ImageReference) -> Vec<Endpoint> {
         let (access, mut responding) = (self.shared.lock().clone(), Vec::new());
         for mirror in Endpoint::of_image(reference).mirrors(&access) {
-            let anonymous = Credentials { auth: RegistryAuth::Anonymous, skipped: None };
+            let anonymous =
+                Credentials { auth: RegistryAuth::Anonymous, source: None, skipped: None };
             let check =
                 async { mirror.connect((&self.config, &access), anonymous).await?.check().await };
             match tokio::time::timeout(MIRROR_TIMEOUT, Box::pin(check)).await {
@@ -238,6 +239,7 @@ impl Registry {
             session,
             name: reference.clone(),
             account,
+            purpose,
             history: self.history.clone(),
         })
     }

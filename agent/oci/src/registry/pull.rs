@@ -1,7 +1,7 @@
 //! One attempt to resolve a reference and to fetch its layers.
 
 use super::client::Client;
-use super::history::{Account, History};
+use super::history::{Account, History, Purpose};
 use super::transfer::{fetch_blob, fetch_config, fetch_document, head_digest};
 use super::{Progress, PullError};
 use crate::archive::now_unix_s;
@@ -30,6 +30,7 @@ pub(super) struct Pull {
     pub session: AsyncSession,
     pub name: ImageReference,
     pub account: Account,
+    pub purpose: Purpose,
     pub history: Arc<Mutex<History>>,
 }
 

@@ -739,3 +739,15 @@ async fn mirrors_are_tried_in_order_before_the_registry_and_without_its_login() 
     }
     assert_eq!(empty.count(BASIC) + full.count(BASIC), 0);
 }
+
+#[tokio::test]
+async fn a_lookup_retries_a_blob_only_as_often_as_a_manifest() {
+    let config = format!("library/app/blobs/{}", Digest::of(&TestImage::sample().config));
+    let failures = [Failure::Unavailable; super::transfer::DOCUMENT_RETRY_DELAYS_MS.len() + 1];
+    let fake =
+        FakeRegistry::start(Access::Anonymous, &sample(gzip).0, &[(&config, &failures)]).await;
+    let fixture = Fixture::new();
+    let registry = registry(fixture.dir.path(), false, fake.address);
+    let error = registry.inspect(&fixture.store, &fake.name(""), None).await.err();
+    assert!(matches!(error, Some(PullError::Status { status: 503, .. })), "{error:?}");
+}

@@ -6,6 +6,7 @@
 use super::Pull;
 use super::client::read_body;
 use super::error::{PullError, root_cause};
+use super::history::Purpose;
 use crate::digest::Digest;
 use crate::model::{
     DOCKER_LIST, DOCKER_MANIFEST, DOCUMENT_BYTES_MAX, Descriptor, OCI_INDEX, OCI_MANIFEST,
@@ -125,7 +126,11 @@ pub(super) async fn fetch_config(
         let body = read_body(open(pull, descriptor, 0).await?, descriptor.size).await;
         body.map_err(|error| PullError::transport(error, pull.client.subject().clone()))
     };
-    let mut retries = Retries::new(BLOB_RETRY_DELAYS_MS);
+    let mut retries = Retries::new(match pull.purpose {
+        // A user waits for the result, and would get a timeout instead of the cause.
+        Purpose::Lookup => DOCUMENT_RETRY_DELAYS_MS,
+        Purpose::Pull => BLOB_RETRY_DELAYS_MS,
+    });
     let body = loop {
         match fetch().await {
             Ok(body) => break body,

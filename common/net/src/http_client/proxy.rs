@@ -29,6 +29,7 @@ pub(super) fn proxies(
         proxies.extend(Proxy::all(fallback.url));
         exceptions = fallback.exceptions.join(",");
     }
-    let exceptions = NoProxy::from_string(&format!("{LOOPBACK},{exceptions}"));
+    // Docker takes `*.lan` for `.lan`.
+    let exceptions = NoProxy::from_string(&format!("{LOOPBACK},{}", exceptions.replace("*.", ".")));
     proxies.into_iter().map(|proxy| proxy.no_proxy(exceptions.clone())).collect()
 }
