@@ -60,4 +60,7 @@ pub struct ErrorResponse {
     /// The possible matches for an ambiguous task name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub candidates: Vec<String>,
+    /// Why a test of the new values failed. `force=true` skips the test.
+    #[serde(default, rename = "failedTest", skip_serializing_if = "Option::is_none")]
+    pub failed_test: Option<String>,
 }

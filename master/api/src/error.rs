@@ -40,6 +40,10 @@ pub(crate) enum ApiError {
     /// query parameters.
     #[error("{0}")]
     Argument(String),
+    #[error(
+        "the test failed: {0}. Nothing was changed. To skip the test, use --force (force=true)"
+    )]
+    TestFailed(String),
     #[error("You cannot use scale and wipe at the same time.")]
     ScaleAndWipe,
     #[error(
@@ -271,7 +275,7 @@ impl ApiError {
             | E::TaskIdUnparsable(_)
             | E::PodIdMismatch { .. }
             | E::BodyTruncated => StatusCode::BAD_REQUEST,
-            E::WrongType { .. } | E::NotValid { .. } | E::Argument(_) => {
+            E::WrongType { .. } | E::NotValid { .. } | E::Argument(_) | E::TestFailed(_) => {
                 StatusCode::UNPROCESSABLE_ENTITY
             }
             E::AppUnknown(_)
@@ -388,8 +392,16 @@ impl ApiError {
             }
             ApiError::Ambiguous { candidates, .. } => reply::json(
                 status,
-                &ErrorResponse { message: self.message(), candidates: candidates.clone() },
+                &ErrorResponse {
+                    message: self.message(),
+                    candidates: candidates.clone(),
+                    failed_test: None,
+                },
             ),
+            ApiError::TestFailed(reason) => {
+                let (message, failed_test) = (self.message(), Some(reason.clone()));
+                reply::json(status, &ErrorResponse { message, candidates: Vec::new(), failed_test })
+            }
             _ => reply::json(status, &ErrorBody::message(self.message())),
         };
         match self {

@@ -31,7 +31,7 @@ export async function failureOf(response) {
 }
 
 /**
- * Sends a request. If a deployment blocks it, the user may override that deployment.
+ * Sends a request. If a deployment or a failed test blocks it, the user may override that.
  * @param {string} method @param {string} path @param {string} [body] @param {string} [type]
  * @returns {Promise<Result>}
  */
@@ -39,16 +39,15 @@ export async function send(method, path, body, type = 'application/json') {
   const headers = { 'Content-Type': type, Accept: 'application/json' };
   const response = await fetch(API + path, { method, headers, body }).catch(() => null);
   if (response?.ok) return { value: (await response.json().catch(() => null)) ?? {} };
-  const isLocked =
-    response?.status === 409 &&
-    (
-      await response
-        .clone()
-        .json()
-        .catch(() => null)
-    )?.deployments;
-  if (!isLocked || /force=|dryRun=/.test(path)) return { failure: await failureOf(response) };
-  const { locked, override } = one('#confirm').dataset;
-  if (!(await confirm({ title: override, text: locked, label: override, isDestructive: true }))) return {};
+  const refusal = await response
+    ?.clone()
+    .json()
+    .catch(() => null);
+  const { locked, override, testFailed, saveAnyway } = one('#confirm').dataset;
+  const question = refusal?.failedTest
+    ? { title: testFailed, text: refusal.failedTest, label: saveAnyway }
+    : response?.status === 409 && refusal?.deployments && { title: override, text: locked, label: override };
+  if (!question || /force=|dryRun=/.test(path)) return { failure: await failureOf(response) };
+  if (!(await confirm({ ...question, isDestructive: true }))) return {};
   return send(method, `${path}${path.includes('?') ? '&' : '?'}force=true`, body, type);
 }

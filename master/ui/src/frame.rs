@@ -31,7 +31,8 @@ pub fn page(context: &Context<'_>, view: View) -> String {
                 div #notice .card.pad role="alert" hidden data-expired=(t.session_expired())
                     data-offline=(t.no_response()) data-done=(t.done()) {}
                 dialog #confirm .card aria-labelledby="confirm-title" data-locked=(t.confirm_force())
-                    data-override=(t.override_deployment()) {
+                    data-override=(t.override_deployment()) data-test-failed=(t.test_failed())
+                    data-save-anyway=(t.save_anyway()) {
                     form.stack method="dialog" {
                         h2 #confirm-title {}
                         p {}

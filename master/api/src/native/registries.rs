@@ -178,7 +178,5 @@ async fn test(
 ) -> Result<(), ApiError> {
     let leader = call.api().leader()?;
     let checks = Vec::from_iter(servers.into_iter().map(|server| check(&leader, access, server)));
-    try_join_all(checks).await.map(drop).map_err(|error| {
-        ApiError::Argument(format!("the test failed: {error}. Nothing was changed. To skip the test, use --force (force=true)"))
-    })
+    try_join_all(checks).await.map(drop).map_err(|error| ApiError::TestFailed(error.to_string()))
 }

@@ -54,6 +54,7 @@ texts! {
     previous: "Previous", "이전", "上一页", "前へ";
     reconnecting: "This page may be out of date. Reconnecting…", "표시된 내용이 오래되었을 수 있습니다. 다시 연결하는 중…", "此页面可能已过期。正在重新连接…", "表示が古い可能性があります。再接続しています…";
     running: "Running", "실행 중", "运行中", "実行中";
+    save_anyway: "Save anyway", "그래도 저장", "仍然保存", "このまま保存";
     scaled_to_zero: "Scaled to zero", "0으로 축소됨", "已缩容到零", "ゼロにスケール済み";
     secrets: "Secrets", "시크릿", "机密", "シークレット";
     session_expired: "Your session has expired. Log in again in another tab, then retry.", "로그인이 만료되었습니다. 다른 탭에서 다시 로그인한 뒤 다시 시도하세요.", "登录已失效。请在另一个标签页重新登录，然后重试。", "ログインの有効期限が切れました。別のタブでログインし直してから、もう一度実行してください。";
@@ -63,6 +64,7 @@ texts! {
     stopping: "Stopping", "중지 중", "停止中", "停止中";
     stream: "Stream", "스트림", "输出流", "ストリーム";
     suspended: "Suspended", "일시 중단됨", "已暂停", "一時停止中";
+    test_failed: "The test failed", "테스트에 실패했습니다", "测试失败", "テストに失敗しました";
     time_range: "Time range", "기간", "时间范围", "期間";
     unhealthy: "Unhealthy", "비정상", "不健康", "異常";
     unreachable: "Unreachable", "연결할 수 없음", "无法访问", "到達できません";

@@ -64,6 +64,7 @@ texts! {
     registry_ca_hint: "In PEM format. Needed only for a private CA or a self-signed certificate.", "PEM 형식입니다. 사설 CA나 자체 서명 인증서에만 필요합니다.", "PEM 格式。仅私有 CA 或自签名证书需要。", "PEM 形式。プライベート CA または自己署名証明書の場合のみ必要です。";
     registry_hint: "The values are tested before they are saved for all nodes. Empty fields stay unchanged.", "값은 테스트한 뒤 모든 노드에 저장됩니다. 빈 필드는 변경되지 않습니다.", "这些值通过测试后才会为所有节点保存。留空的字段保持不变。", "値はテストの後、すべてのノード向けに保存されます。空のフィールドは変更されません。";
     registry_login: "Login", "로그인", "登录信息", "ログイン";
+    registry_name_hint: "Hostname and optional port, without https://", "호스트 이름과 포트(선택). https://는 제외합니다.", "主机名和可选端口，不含 https://", "ホスト名と任意のポート（https:// は不要）";
     replace_value: "Replace value", "값 바꾸기", "替换值", "値を置き換える";
     replaced_data: "Replaced data", "교체된 데이터", "被替换的数据", "置き換えられたデータ";
     replication: "Replication", "복제", "复制", "レプリケーション";

@@ -38,7 +38,7 @@ pub(super) fn view(context: &Context<'_>) -> Markup {
         (opener("registry", "button", t.add_registry(), &Value::Null))
         (form.dialog(t, "registry", html! {
             p.muted { (t.registry_hint()) }
-            (Input::required(t.registry(), "registry").example("ghcr.io"))
+            (Input { hint: t.registry_name_hint(), ..Input::required(t.registry(), "registry").example("ghcr.io") })
             (Input::new(t.username(), "username"))
             (Input { kind: "password", autocomplete: "new-password", ..Input::new(t.password(), "password") })
             (Input { kind: "textarea", hint: t.registry_ca_hint(), ..Input::new(t.registry_ca(), "ca") })

@@ -458,6 +458,20 @@ def scheduled_backups(page: Page) -> None:
     expect(page.get_by_text("No scheduled backups")).to_be_visible()
 
 
+def registries(page: Page) -> None:
+    button(page, "Add registry").click()
+    usable(page, "the registry form")
+    dialog = page.get_by_role("dialog")
+    fill(dialog, {"Registry": "localhost:9", "Username": "ann", "Password": HOSTILE})
+    button(dialog, "Save").click()
+    confirm(page, "connection refused")
+    expect(dialog).to_have_count(0)
+    assert [it["username"] for it in get(page, "/v1/bramble/registries")] == ["ann"]
+    choose(row(page, "localhost:9"), "Remove…")
+    confirm(page, "Further pulls may fail")
+    expect(row(page, "localhost:9")).to_have_count(0)
+
+
 def node_settings(page: Page) -> None:
     for value in ("true", "default"):
         button(row(page, "All nodes"), "Edit").click()
@@ -488,6 +502,7 @@ def main() -> None:
         a_node(page)
         users(page, url)
         scheduled_backups(page)
+        registries(page)
         node_settings(page)
 
 
