@@ -23,14 +23,16 @@ pub struct KeyExchange {
 }
 
 impl KeyExchange {
+    /// The result must not be held across an await, or it would keep a crashed master's log locked.
     async fn reachable(&self) -> Vec<MasterHandles> {
         let contact = |index: usize| async move {
             if index != self.port.me {
                 timeout(INTERVAL, self.port.request(index, Vec::new())).await.ok()??;
             }
-            self.masters[index].running()
+            Some(index)
         };
-        join_all((0..self.masters.len()).map(contact)).await.into_iter().flatten().collect()
+        let reached = join_all((0..self.masters.len()).map(contact)).await;
+        reached.into_iter().filter_map(|index| self.masters[index?].running()).collect()
     }
 
     /// While `own` is the leader, gives the data key to masters that lack it, and adds secrets whose value is their name.
@@ -54,13 +56,13 @@ impl KeyExchange {
             .iter()
             .filter_map(|vault| vault.share().ok()?)
             .find(|(id, _)| *id == current.id)?;
-        for vault in vaults.iter().filter(|vault| !current.copies.contains_key(vault.node_id())) {
-            let (node_id, copy) = (vault.node_id().clone(), vault.copy(&id, &key).ok()?);
-            leader
-                .consensus
-                .propose(Command::StoreDataKey { id: id.clone(), node_id, copy })
-                .await
-                .ok()?;
+        let lacking =
+            vaults.into_iter().filter(|vault| !current.copies.contains_key(vault.node_id()));
+        let copies =
+            lacking.map(|vault| Some((vault.node_id().clone(), vault.copy(&id, &key).ok()?)));
+        for (node_id, copy) in copies.collect::<Option<Vec<_>>>()? {
+            let command = Command::StoreDataKey { id: id.clone(), node_id, copy };
+            leader.consensus.propose(command).await.ok()?;
         }
         Some(())
     }
