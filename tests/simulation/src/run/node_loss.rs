@@ -6,7 +6,7 @@ use crate::faults::{Fault, LONG_OUTAGE};
 use crate::planted::Planted;
 use crate::world::{AGENTS, MASTERS, World, node_id};
 use bramble_core::command::{AppChange, Command};
-use bramble_core::model::{AppId, DeploymentId};
+use bramble_core::model::{AppId, DeploymentId, TaskId, TaskState};
 use bramble_core::what_if::{Facts, loss_of};
 use std::collections::BTreeMap;
 
@@ -32,6 +32,14 @@ fn runs(world: &World, app: &AppId) -> bool {
     let mut containers =
         world.agents.iter().flat_map(|agent| agent.host.running_containers().into_values());
     containers.any(|process| process.app_id == app.as_str())
+}
+
+/// Returns the latest task of each app that failed by itself.
+fn failed_tasks(world: &World) -> Option<Vec<TaskId>> {
+    Some(world.leader()?.store.read(|state| {
+        let failures = state.apps.values().filter_map(|record| record.last_failure.as_ref());
+        failures.filter(|it| it.state == TaskState::Failed).map(|it| it.task_id.clone()).collect()
+    }))
 }
 
 impl Run {
@@ -62,12 +70,17 @@ impl Run {
                 .is_some_and(|leader| leader.leader_state.offers.current().len() == AGENTS)
         })?;
         let mut pending = predict(&self.world, node).ok_or("the leader is gone")?;
+        let failed_before = failed_tasks(&self.world).unwrap_or_default();
         self.world.inject(Fault::Reboot(node));
         let began = self.world.now;
         while !pending.is_empty() {
             // The other invariants assume that a node returns.
             (0..super::CONVERGENCE_TICKS).for_each(|_| self.world.tick());
             let elapsed = self.world.now - began;
+            // A replacement that fails to start leaves its capacity to an app that would not have fitted.
+            if failed_tasks(&self.world).iter().flatten().any(|id| !failed_before.contains(id)) {
+                pending.retain(|_, survives| *survives);
+            }
             if let Some((app, _)) =
                 pending.iter().find(|(app, survives)| !**survives && runs(&self.world, app))
             {
