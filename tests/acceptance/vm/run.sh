@@ -116,7 +116,7 @@ tree() {
     for name in bramble e2e; do
         program "$work/$name" "/opt/$name"
     done
-    for tool in curl nft ip nsenter setpriv setsid sha256sum unshare; do
+    for tool in curl nft ip nsenter perl setpriv setsid sha256sum unshare; do
         rm -f "$root/bin/$tool"
         program "$(command -v "$tool" || echo "/usr/sbin/$tool")" "/usr/bin/$tool"
     done
