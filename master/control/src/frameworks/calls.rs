@@ -257,7 +257,13 @@ impl Calls {
                 return Ok(());
             }
         };
-        let agent = self.leader_state.offers.of(&pool.offer.agent_id);
+        // The tasks cannot be checked, but they are not invalid: the scheduler should try another offer.
+        let Some(agent) = self.leader_state.offers.of(&pool.offer.agent_id) else {
+            let message = format!("Agent {} is disconnected", pool.offer.agent_id);
+            self.frameworks.update(|sessions| sessions.allocator.settle(pool, &[], 0, now));
+            self.drop_tasks(id, outbox, tasks.iter().map(|task| &task.0), &message);
+            return Ok(());
+        };
         let reserve = |task_id: &str| {
             let mut guard = self.frameworks.lock();
             let scheduler = guard.as_mut().and_then(|sessions| sessions.schedulers.get_mut(id));

@@ -80,7 +80,7 @@ fn text(resources: &Resources) -> String {
 pub(super) struct Launcher {
     /// The remaining resources of the offers.
     offer: OpenOffer,
-    agent: Option<Offer>,
+    agent: Offer,
     /// The descriptions of the executors that this call starts, by id.
     executors: BTreeMap<String, String>,
     /// The resources of each valid task.
@@ -88,7 +88,7 @@ pub(super) struct Launcher {
 }
 
 impl Launcher {
-    pub fn new(offer: &OpenOffer, agent: Option<Offer>) -> Self {
+    pub fn new(offer: &OpenOffer, agent: Offer) -> Self {
         Self { offer: offer.clone(), agent, executors: BTreeMap::new(), used: Vec::new() }
     }
 
@@ -233,15 +233,16 @@ impl Launcher {
                 .volumes
                 .splice(..0, state.role(&self.offer.role).host_paths.into_iter().map(mount));
         }
-        let denied = self.agent.iter().flat_map(|agent| &agent.denied);
-        if let Some(permission) =
-            denied.copied().find(|permission| app.permissions().contains(permission))
+        if let Some(permission) = self
+            .agent
+            .denied
+            .iter()
+            .copied()
+            .find(|permission| app.permissions().contains(permission))
         {
             return Err(TaskError::Denied(permission));
         }
-        if let Some(reason) =
-            self.agent.iter().find_map(|agent| runtime_obstacle(&app, &agent.vitals))
-        {
+        if let Some(reason) = runtime_obstacle(&app, &self.agent.vitals) {
             return Err(TaskError::Runtime(Box::new(reason)));
         }
         let mut mapped = app.port_mappings().iter().filter_map(|mapping| mapping.host_port);
@@ -278,8 +279,7 @@ impl Launcher {
     }
 
     fn as_executor(&self, mut app: App, id: &str, grace_ms: u64) -> Result<App, TaskError> {
-        let port =
-            self.agent.as_ref().and_then(|agent| agent.api_port).filter(|_| app.is_host_network());
+        let port = self.agent.api_port.filter(|_| app.is_host_network());
         let variables = [
             // The agent replaces it if the executor gets an endpoint of its own.
             ("MESOS_AGENT_ENDPOINT", format!("127.0.0.1:{}", port.ok_or(TaskError::NoEndpoint)?)),

@@ -86,7 +86,7 @@ fn launch_at(level: u32, task: &Value) -> Result<TaskLaunch, String> {
         OpenOffer::new(FrameworkId::new("f"), "*", &AgentId::new("a"), resources, Time(0));
     offer.ports.push(PortRange { begin: 31_000, end: 32_000 });
     let agent = Offer { api_port: Some(8080), ..crate::leader::offers::tests::offer(0, 1) };
-    let (task, mut launcher) = (Field::root(task), Launcher::new(&offer, Some(agent)));
+    let (task, mut launcher) = (Field::root(task), Launcher::new(&offer, agent));
     let id = task.get("task_id").id().map_err(|error| error.to_string())?;
     launcher.add(&state, (&id, &task), true).map_err(|error| error.to_string())
 }
