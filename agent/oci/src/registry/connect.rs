@@ -34,7 +34,7 @@ pub struct SharedAccess {
     pub no_proxy: Vec<String>,
 }
 
-/// What an HTTP client needs for one registry.
+/// The HTTP client settings for one registry.
 pub struct Connection<'a> {
     /// Whether to accept any certificate.
     pub is_insecure: bool,

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Maximum number of characters shown from a registry's error message.
 const MESSAGE_LENGTH_MAX: usize = 300;
 
-/// What an error says about the request that failed.
+/// The details of a failed request, for its error message.
 #[derive(Clone)]
 pub(super) struct Subject {
     pub reference: String,

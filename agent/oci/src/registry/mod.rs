@@ -246,4 +246,6 @@ impl Registry {
 }
 
 #[cfg(test)]
+mod fake;
+#[cfg(test)]
 mod tests;
