@@ -1,7 +1,8 @@
 //! The DNS-01 challenge: publishes a TXT record through a provider, and waits until the zone's own servers have
-//! it. Errors are messages for the user.
+//! it.
 
 mod cloudflare;
+mod error;
 mod job;
 mod query;
 mod rfc2136;
@@ -13,6 +14,7 @@ use crate::vault::Vault;
 use bramble_core::model::{JobName, State};
 use bramble_protocol::ACME_DNS;
 use cloudflare::Cloudflare;
+pub(super) use error::DnsError;
 use hickory_proto::rr::Name;
 use rfc2136::Rfc2136;
 use std::time::Duration;
@@ -32,9 +34,9 @@ pub(super) struct Proof {
 
 impl Proof {
     /// Follows a CNAME, by which a zone delegates its challenges to another.
-    pub async fn new(host: &str, value: String, servers: &[String]) -> Result<Self, String> {
+    pub async fn new(host: &str, value: String, servers: &[String]) -> Result<Self, DnsError> {
         let name = Name::from_ascii(format!("_acme-challenge.{}.", host.trim_start_matches("*.")));
-        let name = query::canonical_name(name.map_err(|error| error.to_string())?, servers).await;
+        let name = query::canonical_name(name?, servers).await;
         Ok(Self { host: host.into(), name, value })
     }
 
@@ -69,15 +71,11 @@ pub(super) struct Solver<'a> {
 }
 
 impl Solver<'_> {
-    fn credentials(&self) -> Result<String, String> {
-        let secret = self
-            .store
-            .read(|state| self.vault.open(state, ACME_DNS))
-            .map_err(|error| error.to_string())?;
-        let secret = secret
-            .ok_or(format!("the secret {ACME_DNS} with the DNS credentials does not exist"))?;
-        let text = bramble_core::text::read(secret.expose())
-            .map_err(|_| format!("the secret {ACME_DNS} is not text"))?;
+    fn credentials(&self) -> Result<String, DnsError> {
+        let secret = self.store.read(|state| self.vault.open(state, ACME_DNS))?;
+        let secret = secret.ok_or(DnsError::NoCredentials)?;
+        let text =
+            bramble_core::text::read(secret.expose()).or(Err(DnsError::CredentialsNotText))?;
         Ok(text.trim().into())
     }
 
@@ -85,7 +83,7 @@ impl Solver<'_> {
     ///
     /// The check is only advice, because a cache or a firewall may hide a record that the ACME server can see.
     /// If it fails, the reason is returned to explain a failed challenge.
-    pub async fn publish(&self, proof: &Proof) -> Result<Option<String>, String> {
+    pub async fn publish(&self, proof: &Proof) -> Result<Option<DnsError>, DnsError> {
         let servers = match &self.settings.provider {
             DnsProvider::Rfc2136(server) => {
                 Rfc2136::new(server, &self.credentials()?, self.store)?.add(proof).await?
@@ -110,7 +108,7 @@ impl Solver<'_> {
         let doubt = check.await.err();
         if let Some(reason) = &doubt {
             tracing::warn!(
-                reason,
+                %reason,
                 "failed to verify the TXT record, asking the ACME server anyway"
             );
         }
@@ -120,7 +118,7 @@ impl Solver<'_> {
     }
 
     /// Asks the authoritative servers, because the resolver of a home network often overrides the zone.
-    async fn wait(&self, mut servers: Vec<String>, proof: &Proof) -> Result<(), String> {
+    async fn wait(&self, mut servers: Vec<String>, proof: &Proof) -> Result<(), DnsError> {
         let deadline = Instant::now() + self.settings.timeout;
         while let Some(server) = servers.last() {
             match query::lacks_record(server, proof).await {
@@ -128,20 +126,16 @@ impl Solver<'_> {
                 _ if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
                 Ok(true) => {
                     let (name, seconds) = (proof.record_name(), self.settings.timeout.as_secs());
-                    return Err(format!(
-                        "{server} still lacks the TXT record {name} after {seconds} s; raise acme-dns-timeout if it is slow"
-                    ));
+                    return Err(DnsError::NotPropagated { server: server.clone(), name, seconds });
                 }
-                Err(error) => {
-                    return Err(format!("{error}; name the servers to check in acme-dns-servers"));
-                }
+                Err(error) => return Err(DnsError::Unchecked(error.into())),
             }
         }
         Ok(())
     }
 
     /// Removes the record, if it exists.
-    pub async fn withdraw(&self, proof: &Proof) -> Result<(), String> {
+    pub async fn withdraw(&self, proof: &Proof) -> Result<(), DnsError> {
         match &self.settings.provider {
             DnsProvider::Rfc2136(server) => {
                 Rfc2136::new(server, &self.credentials()?, self.store)?.remove(proof).await

@@ -2,7 +2,7 @@
 
 use super::AcmeServer;
 use super::client::{Client, ClientError, RetryAfter};
-use super::dns::{Proof, Solver};
+use super::dns::{DnsError, Proof, Solver};
 use crate::dispatcher::Dispatcher;
 use crate::propose::Propose;
 use crate::store::Store;
@@ -107,7 +107,7 @@ impl Orderer<'_> {
         if let Some((solver, proof)) = self.solver().zip(proof)
             && let Err(error) = solver.withdraw(&proof).await
         {
-            tracing::warn!(host, error, "failed to remove the TXT record of an ACME challenge");
+            tracing::warn!(host, %error, "failed to remove the TXT record of an ACME challenge");
         }
         ordered.unwrap_or(Err(OrderError::Timeout))
     }
@@ -165,6 +165,7 @@ impl Orderer<'_> {
             let mut challenge =
                 authorization.challenge(kind.clone()).ok_or(OrderError::NotOffered(name))?;
             if let Some(solver) = self.solver() {
+                let failed = |error: DnsError| failed(error.to_string());
                 let value = challenge.key_authorization().dns_value();
                 let record =
                     Proof::new(host, value, &solver.settings.servers).await.map_err(failed)?;
@@ -186,7 +187,7 @@ impl Orderer<'_> {
             Err(error) => return Err(error.into()),
         };
         if let Some(reason) = reason {
-            let doubt = doubt.map(|doubt| doubt + ". The ACME server reports: ");
+            let doubt = doubt.map(|doubt| format!("{doubt}. The ACME server reports: "));
             return Err(failed(doubt.unwrap_or_default() + &reason));
         }
         let key = order.finalize().await?;

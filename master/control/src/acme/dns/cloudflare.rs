@@ -1,9 +1,8 @@
 //! Cloudflare's API, with a token that may edit the zone's DNS records.
 
-use super::{Proof, TTL_SECONDS, text_of};
+use super::{DnsError, Proof, TTL_SECONDS, text_of};
 use crate::acme::client::{REQUEST_TIMEOUT, describe};
 use bramble_net::{Trust, http_client};
-use bramble_protocol::ACME_DNS;
 use http::{Method, header};
 use serde_json::{Value, json};
 
@@ -17,19 +16,17 @@ pub(super) struct Cloudflare<'a> {
 }
 
 impl<'a> Cloudflare<'a> {
-    pub fn new(api: &'a str, token: String) -> Result<Self, String> {
+    pub fn new(api: &'a str, token: String) -> Result<Self, DnsError> {
         if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(format!("the secret {ACME_DNS} must contain only a Cloudflare API token"));
+            return Err(DnsError::NotCloudflareToken);
         }
-        let client = http_client(Trust::System)
-            .timeout(REQUEST_TIMEOUT)
-            .build()
-            .map_err(|error| describe(&error))?;
+        let client =
+            http_client(Trust::System).timeout(REQUEST_TIMEOUT).build().map_err(unreachable)?;
         Ok(Self { api, token, client })
     }
 
     /// Adds the record, and returns the zone's name servers.
-    pub async fn add(&self, proof: &Proof) -> Result<Vec<String>, String> {
+    pub async fn add(&self, proof: &Proof) -> Result<Vec<String>, DnsError> {
         let (records, zone) = self.zone(proof).await?;
         self.remove_from(&records, proof).await?;
         let record = json!({
@@ -42,11 +39,11 @@ impl<'a> Cloudflare<'a> {
             .collect())
     }
 
-    pub async fn remove(&self, proof: &Proof) -> Result<(), String> {
+    pub async fn remove(&self, proof: &Proof) -> Result<(), DnsError> {
         self.remove_from(&self.zone(proof).await?.0, proof).await
     }
 
-    async fn remove_from(&self, records: &str, proof: &Proof) -> Result<(), String> {
+    async fn remove_from(&self, records: &str, proof: &Proof) -> Result<(), DnsError> {
         let listed = self
             .call(Method::GET, &format!("{records}?type=TXT&name={}", proof.record_name()), None)
             .await?;
@@ -63,7 +60,7 @@ impl<'a> Cloudflare<'a> {
     }
 
     /// Returns the path of the records of the closest zone, and the zone.
-    async fn zone(&self, proof: &Proof) -> Result<(String, Value), String> {
+    async fn zone(&self, proof: &Proof) -> Result<(String, Value), DnsError> {
         for labels in (2..=proof.name.num_labels()).rev() {
             let name = text_of(&proof.name.trim_to(labels.into()));
             if name.starts_with('_') {
@@ -74,22 +71,21 @@ impl<'a> Cloudflare<'a> {
                 return Ok((format!("/zones/{id}/dns_records"), zones[0].clone()));
             }
         }
-        Err(format!(
-            "the Cloudflare token has access to no zone that contains {}",
-            proof.record_name()
-        ))
+        Err(DnsError::NoCloudflareZone(proof.record_name()))
     }
 
-    async fn call(&self, method: Method, path: &str, body: Option<Value>) -> Result<Value, String> {
+    async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<Value>,
+    ) -> Result<Value, DnsError> {
         let mut request =
             self.client.request(method, format!("{}{path}", self.api)).bearer_auth(&self.token);
         if let Some(body) = body {
             request =
                 request.header(header::CONTENT_TYPE, "application/json").body(body.to_string());
         }
-        let unreachable = |error: reqwest::Error| {
-            format!("Cloudflare's API is unreachable: {}", describe(&error))
-        };
         let response = request.send().await.map_err(unreachable)?;
         let status = response.status();
         let mut body: Value = serde_json::from_slice(&response.bytes().await.map_err(unreachable)?)
@@ -101,8 +97,12 @@ impl<'a> Cloudflare<'a> {
         let reason = error["message"]
             .as_str()
             .map(|message| format!(": {message} (code {})", error["code"]));
-        Err(format!("Cloudflare's API responded with {status}{}", reason.unwrap_or_default()))
+        Err(DnsError::CloudflareRejected { status, details: reason.unwrap_or_default() })
     }
+}
+
+fn unreachable(error: reqwest::Error) -> DnsError {
+    DnsError::CloudflareUnreachable(describe(&error))
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {

@@ -1,6 +1,6 @@
 //! Runs the user's job, which adds or removes the record at any provider.
 
-use super::{Proof, Solver};
+use super::{DnsError, Proof, Solver};
 use bramble_core::command::Command;
 use bramble_core::event::Event;
 use bramble_core::model::{EnvValue, JobName, Outcome, State};
@@ -14,10 +14,10 @@ pub(super) async fn run(
     job: &str,
     action: &str,
     proof: &Proof,
-) -> Result<(), String> {
+) -> Result<(), DnsError> {
     let (Solver { store, propose, .. }, name) = (solver, JobName::new(job));
     let app = store.read(|state| Some(Box::new((*state.jobs.get(&name)?.job.app).clone())));
-    let mut app = app.ok_or(format!("the job {job} does not exist"))?;
+    let mut app = app.ok_or(DnsError::NoJob(job.into()))?;
     let variables = [
         ("ACME_ACTION", action.into()),
         ("ACME_HOST", proof.host.clone()),
@@ -26,12 +26,12 @@ pub(super) async fn run(
     ];
     app.env.extend(variables.map(|(name, value)| (name.into(), EnvValue::Plain(value))));
     let started = propose.propose(Command::RunJob { name: name.clone(), app: Some(app) }).await;
-    let events = started.map_err(|error| format!("failed to start the job {job}: {error}"))?.events;
+    let events = started.map_err(|cause| DnsError::JobRejected { job: job.into(), cause })?.events;
     let run = events.into_iter().find_map(|event| match event {
         Event::RunAdded { instance_id, .. } => Some(instance_id),
         _ => None,
     });
-    let run = run.ok_or(format!("the job {job} did not start"))?;
+    let run = run.ok_or(DnsError::JobNotStarted(job.into()))?;
     let ended = |state: &State| {
         let past =
             || state.jobs.get(&name)?.runs.iter().find(|past| past.instance_id == run).cloned();
@@ -46,5 +46,5 @@ pub(super) async fn run(
             format!("it did not finish within {} minutes", RUN_TIMEOUT.as_secs() / 60)
         }
     };
-    Err(format!("the job {job} failed: {reason}; see `bramble job logs {job}`"))
+    Err(DnsError::JobFailed { job: job.into(), reason })
 }

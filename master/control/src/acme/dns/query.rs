@@ -1,6 +1,6 @@
 //! Sends DNS messages to one server, or to the host's resolver.
 
-use super::{Proof, text_of};
+use super::{DnsError, Proof, text_of};
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use std::io;
@@ -17,9 +17,9 @@ const UDP_BYTES_MAX: usize = 4096;
 const ALIASES_MAX: usize = 8;
 
 /// Returns the response of the first address of `server` that has one.
-pub(super) async fn exchange(server: &str, request: &Message) -> Result<Message, String> {
-    let addresses = bramble_io::resolve_address(server).await.map_err(|error| error.to_string())?;
-    let bytes = request.to_vec().map_err(|error| error.to_string())?;
+pub(super) async fn exchange(server: &str, request: &Message) -> Result<Message, DnsError> {
+    let addresses = bramble_io::resolve_address(server).await?;
+    let bytes = request.to_vec()?;
     let mut failure = None;
     for address in addresses {
         let response = match timeout(UDP_TIMEOUT, over_udp(address, &bytes)).await {
@@ -34,10 +34,8 @@ pub(super) async fn exchange(server: &str, request: &Message) -> Result<Message,
             Err(error) => failure = failure.or(Some(error)),
         }
     }
-    Err(format!(
-        "the DNS server {server} does not respond: {}",
-        failure.unwrap_or(io::ErrorKind::NotFound.into())
-    ))
+    let cause = failure.unwrap_or(io::ErrorKind::NotFound.into());
+    Err(DnsError::NoResponse { server: server.into(), cause })
 }
 
 async fn over_udp(address: SocketAddr, request: &[u8]) -> io::Result<Message> {
@@ -68,14 +66,11 @@ fn request(name: &Name, kind: RecordType) -> Message {
     request
 }
 
-pub(super) async fn ask(server: &str, name: &Name, kind: RecordType) -> Result<Message, String> {
+pub(super) async fn ask(server: &str, name: &Name, kind: RecordType) -> Result<Message, DnsError> {
     let response = exchange(server, &request(name, kind)).await?;
     match response.metadata.response_code {
         ResponseCode::NoError | ResponseCode::NXDomain => Ok(response),
-        code => Err(format!(
-            "the DNS server {server} answers the query for {} with \"{code}\"",
-            text_of(name)
-        )),
+        code => Err(DnsError::QueryFailed { server: server.into(), name: text_of(name), code }),
     }
 }
 
@@ -124,7 +119,7 @@ pub(super) fn servers_in(records: &[Record]) -> impl Iterator<Item = (&Name, Str
 }
 
 /// Returns the servers of the closest zone that contains a name.
-pub(super) async fn name_servers(name: &Name) -> Result<Vec<String>, String> {
+pub(super) async fn name_servers(name: &Name) -> Result<Vec<String>, DnsError> {
     // The servers of a top-level domain would never have the record.
     for labels in (2..=name.num_labels()).rev() {
         let records = resolve(&name.trim_to(labels.into()), RecordType::NS, &[]).await;
@@ -133,14 +128,11 @@ pub(super) async fn name_servers(name: &Name) -> Result<Vec<String>, String> {
             return Ok(servers);
         }
     }
-    Err(format!(
-        "the leader's resolver knows no name servers for {}; list them in acme-dns-servers",
-        text_of(name)
-    ))
+    Err(DnsError::NoNameServers(text_of(name)))
 }
 
 /// A server that refuses the query does not serve the zone to which a CNAME has led, and will never have the record.
-pub(super) async fn lacks_record(server: &str, proof: &Proof) -> Result<bool, String> {
+pub(super) async fn lacks_record(server: &str, proof: &Proof) -> Result<bool, DnsError> {
     let response = exchange(server, &request(&proof.name, RecordType::TXT)).await?;
     let is_proof = |record: &Record| matches!(&record.data, RData::TXT(text) if text.txt_data.concat() == proof.value.as_bytes());
     let is_refused = response.metadata.response_code == ResponseCode::Refused;

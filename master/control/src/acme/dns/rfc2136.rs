@@ -1,11 +1,10 @@
 //! Dynamic updates (RFC 2136), signed with TSIG (RFC 8945).
 
 use super::query::{ask, exchange, servers_in};
-use super::{Proof, TTL_SECONDS, text_of};
+use super::{DnsError, Proof, TTL_SECONDS, text_of};
 use crate::store::Store;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bramble_protocol::ACME_DNS;
 use hickory_proto::op::{Message, ResponseCode, update_message};
 use hickory_proto::rr::rdata::TXT;
 use hickory_proto::rr::rdata::tsig::{TsigAlgorithm, TsigError};
@@ -66,15 +65,13 @@ fn record(proof: &Proof) -> RecordSet {
 }
 
 impl<'a> Rfc2136<'a> {
-    pub fn new(server: &'a str, credentials: &str, store: &'a Store) -> Result<Self, String> {
-        let key = parse_key(credentials).ok_or(format!(
-            "the secret {ACME_DNS} is not a TSIG key: expected ALGORITHM:NAME:SECRET, with hmac-sha256, hmac-sha384 or hmac-sha512"
-        ))?;
+    pub fn new(server: &'a str, credentials: &str, store: &'a Store) -> Result<Self, DnsError> {
+        let key = parse_key(credentials).ok_or(DnsError::NotTsigKey)?;
         Ok(Self { server, key, store })
     }
 
     /// Adds the record, and returns the zone's name servers.
-    pub async fn add(&self, proof: &Proof) -> Result<Vec<String>, String> {
+    pub async fn add(&self, proof: &Proof) -> Result<Vec<String>, DnsError> {
         let zone = self.zone(&proof.name).await?;
         self.update(update_message::append(record(proof), zone.clone(), false, false)).await?;
         let (listed, mut servers) = (ask(self.server, &zone, RecordType::NS).await?, Vec::new());
@@ -93,7 +90,7 @@ impl<'a> Rfc2136<'a> {
         Ok(servers)
     }
 
-    pub async fn remove(&self, proof: &Proof) -> Result<(), String> {
+    pub async fn remove(&self, proof: &Proof) -> Result<(), DnsError> {
         self.update(update_message::delete_by_rdata(
             record(proof),
             self.zone(&proof.name).await?,
@@ -103,7 +100,7 @@ impl<'a> Rfc2136<'a> {
     }
 
     /// Returns a zone that contains `name`, without which hickory's functions for updates would panic.
-    async fn zone(&self, name: &Name) -> Result<Name, String> {
+    async fn zone(&self, name: &Name) -> Result<Name, DnsError> {
         for labels in (1..=name.num_labels()).rev() {
             let response = ask(self.server, &name.trim_to(labels.into()), RecordType::SOA).await?;
             let is_zone = |record: &&Record| {
@@ -113,14 +110,12 @@ impl<'a> Rfc2136<'a> {
                 return Ok(soa.name.clone());
             }
         }
-        Err(format!("{} has no zone for {}", self.server, text_of(name)))
+        Err(DnsError::NoZone { server: self.server.into(), name: text_of(name) })
     }
 
     /// The response's signature is not verified: the record is looked up afterwards anyway.
-    async fn update(&self, mut request: Message) -> Result<(), String> {
-        request
-            .finalize(&self.key, self.store.date().0 / 1000)
-            .map_err(|error| error.to_string())?;
+    async fn update(&self, mut request: Message) -> Result<(), DnsError> {
+        request.finalize(&self.key, self.store.date().0 / 1000)?;
         let response = exchange(self.server, &request).await?;
         let key = text_of(self.key.signer_name());
         let reason = match (
@@ -139,7 +134,7 @@ impl<'a> Rfc2136<'a> {
             }
             (code, _) => format!("\"{code}\"; allow the key {key} to update TXT records"),
         };
-        Err(format!("{} rejected the update: {reason}", self.server))
+        Err(DnsError::UpdateRejected { server: self.server.into(), reason })
     }
 }
 
