@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -19,6 +19,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of unsent bytes in the kernel. By default it buffers megabytes, and a task that
 /// reads them slowly would seem to make no progress.
 const UNSENT_BYTES_MAX: u32 = 256 * 1024;
+/// The most that one read returns. A stalled response holds about four reads, and hyper doubles its buffer
+/// whenever a read fills it, so this stays just below a power of two.
+const READ_BYTES_MAX: usize = 32 * 1024 - 1;
 
 /// Discards writes after a reset until everything that the task sent has been read.
 pub(super) struct TaskStream {
@@ -48,7 +51,8 @@ impl AsyncRead for TaskStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.remaining();
-        let read = ready!(Pin::new(&mut self.stream).poll_read(context, buffer));
+        let mut limited = (&mut self.stream).take(READ_BYTES_MAX as u64);
+        let read = ready!(Pin::new(&mut limited).poll_read(context, buffer));
         self.is_read_closed |= before > 0 && buffer.remaining() == before;
         Poll::Ready(read)
     }
