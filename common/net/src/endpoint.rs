@@ -66,6 +66,8 @@ pub enum EndpointError {
     Renewal(#[source] IdentityError),
     #[error("this node has no identity yet and can only join")]
     NoIdentity,
+    #[error("this node has no memory budget for another link with large windows")]
+    TooManyLongLinks,
     #[error("failed to connect to {addr}")]
     Dial {
         addr: SocketAddr,
@@ -181,6 +183,7 @@ pub struct Endpoint {
     quic: quinn::Endpoint,
     server_configs: watch::Sender<Option<transport::ServerConfigs>>,
     options: EndpointOptions,
+    long_links: Arc<transport::LongLinks>,
     identity: RwLock<Option<Arc<ClientConfigs>>>,
     ready: Mutex<mpsc::Receiver<Link>>,
     acceptor: JoinHandle<()>,
@@ -258,6 +261,7 @@ impl Endpoint {
         let endpoint = Endpoint {
             quic,
             options,
+            long_links: Arc::default(),
             identity: RwLock::new(None),
             ready: Mutex::new(ready),
             acceptor,
@@ -358,7 +362,9 @@ impl Endpoint {
         node: &NodeId,
     ) -> Result<Link, EndpointError> {
         let configs = self.identity.read().clone().ok_or(EndpointError::NoIdentity)?;
-        let config = transport::long_client_config(configs.peer.clone(), self.options);
+        let config =
+            transport::long_client_config(configs.peer.clone(), self.options, &self.long_links);
+        let config = config.ok_or(EndpointError::TooManyLongLinks)?;
         self.dial(addr, Alpn::Peer, (config, Path::Long), Some(node)).await
     }
 
@@ -503,9 +509,9 @@ async fn accept_loop(
         let addr = incoming.remote_address();
         let path = Path::of(&incoming);
         let config = server_configs.borrow().as_ref().and_then(|configs| configs.of(path));
-        let connecting = match config {
-            Some(config) => incoming.accept_with(config),
-            None => incoming.accept(),
+        let (connecting, path) = match config {
+            Some(config) => (incoming.accept_with(config), path),
+            None => (incoming.accept(), Path::Network),
         };
         tokio::spawn(async move {
             let accepted = accept_link(connecting, (addr, path), joins).await;

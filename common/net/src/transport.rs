@@ -14,7 +14,7 @@ use ring::hmac;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 /// Idle timeout with the shortest keep-alive interval. It spans several keep-alives, because packets
@@ -35,6 +35,8 @@ pub(super) const LONG_ROUND_TRIP: Duration = Duration::from_millis(10);
 const STREAM_WINDOW_LONG_BYTES: u32 = 3 * 1024 * 1024;
 const LINK_WINDOW_LONG_BYTES: u32 = 3 * STREAM_WINDOW_LONG_BYTES;
 const SEND_WINDOW_LONG_BYTES: u64 = 4 * 1024 * 1024;
+/// The most links with those windows on one node, which then buffer at most 78 MiB together.
+pub(super) const LONG_LINKS_MAX: usize = 6;
 /// The start of the first connection ID on [`Path::Long`], because a server must choose its stream windows
 /// before the handshake. The link window still limits a peer until it is authenticated.
 const LONG_ID_PREFIX: &[u8] = b"long";
@@ -100,6 +102,25 @@ impl Path {
             Self::Network | Self::Loopback => (STREAM_WINDOW_BYTES, SEND_WINDOW_BYTES),
             Self::Long => (STREAM_WINDOW_LONG_BYTES, SEND_WINDOW_LONG_BYTES),
         }
+    }
+}
+
+/// A node's memory budget for links on [`Path::Long`], in either direction.
+///
+/// quinn holds a link's settings until it frees its buffers, so they show which links exist. A handle of the link
+/// would keep it open.
+#[derive(Debug, Default)]
+pub(super) struct LongLinks(parking_lot::Mutex<Vec<Weak<TransportConfig>>>);
+
+impl LongLinks {
+    /// Returns the settings for one more link, if the budget allows it.
+    fn admit(&self, transport: Arc<TransportConfig>) -> Option<Arc<TransportConfig>> {
+        let mut links = self.0.lock();
+        links.retain(|link| link.strong_count() > 0);
+        (links.len() < LONG_LINKS_MAX).then(|| {
+            links.push(Arc::downgrade(&transport));
+            transport
+        })
     }
 }
 
@@ -192,12 +213,13 @@ pub(super) fn client_config(
 pub(super) fn long_client_config(
     mut config: quinn::ClientConfig,
     options: EndpointOptions,
-) -> quinn::ClientConfig {
+    budget: &LongLinks,
+) -> Option<quinn::ClientConfig> {
     let id = || ConnectionId::new(&[LONG_ID_PREFIX, &rand::random::<[u8; 16]>()].concat());
     config
-        .transport_config(client_transport(options, Heartbeat::MIN, Path::Long))
+        .transport_config(budget.admit(client_transport(options, Heartbeat::MIN, Path::Long))?)
         .initial_dst_cid_provider(Arc::new(id));
-    config
+    Some(config)
 }
 
 pub(super) fn server_config(
@@ -216,26 +238,31 @@ pub(super) fn server_config(
 /// The server configurations for the paths other than [`Path::Network`].
 #[derive(Debug)]
 pub(super) struct ServerConfigs {
-    loopback: Arc<quinn::ServerConfig>,
-    long: Arc<quinn::ServerConfig>,
+    base: quinn::ServerConfig,
+    options: EndpointOptions,
+    long_links: Arc<LongLinks>,
 }
 
 impl ServerConfigs {
-    pub fn new(base: &quinn::ServerConfig, options: EndpointOptions) -> Self {
-        let config = |path| {
-            let mut config = base.clone();
-            config.transport_config(Arc::new(transport_config(options, Heartbeat::MAX, path)));
-            Arc::new(config)
-        };
-        Self { loopback: config(Path::Loopback), long: config(Path::Long) }
+    pub fn new(
+        base: &quinn::ServerConfig,
+        options: EndpointOptions,
+        long_links: Arc<LongLinks>,
+    ) -> Self {
+        Self { base: base.clone(), options, long_links }
     }
 
+    /// Returns `None` if the link gets the settings of [`Path::Network`].
     pub fn of(&self, path: Path) -> Option<Arc<quinn::ServerConfig>> {
-        match path {
-            Path::Network => None,
-            Path::Loopback => Some(self.loopback.clone()),
-            Path::Long => Some(self.long.clone()),
-        }
+        let transport = || Arc::new(transport_config(self.options, Heartbeat::MAX, path));
+        let transport = match path {
+            Path::Network => return None,
+            Path::Loopback => transport(),
+            Path::Long => self.long_links.admit(transport())?,
+        };
+        let mut config = self.base.clone();
+        config.transport_config(transport);
+        Some(Arc::new(config))
     }
 }
 

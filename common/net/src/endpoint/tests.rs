@@ -427,3 +427,28 @@ async fn a_long_link_has_megabytes_in_flight_in_both_directions() {
     let (mut send, _also_unread) = accepted.connection.accept_bi().await.expect("accepts");
     send.write_all(&data).await.expect("writes");
 }
+
+#[tokio::test]
+async fn long_links_of_both_directions_share_a_budget_that_closed_links_leave() {
+    let ca = ca();
+    let ((master, server), (agent, client)) =
+        (endpoint(&ca, NodeRole::Master), endpoint(&ca, NodeRole::Agent));
+    let mut links = Vec::new();
+    for _ in 0..transport::LONG_LINKS_MAX {
+        let dialled = agent.connect_long(addr(&master), &server.node_id).await.expect("connects");
+        links.push((dialled, master.accept().await.expect("accepts")));
+    }
+    let reverse = || master.connect_long(addr(&agent), &client.node_id);
+    assert!(matches!(reverse().await, Err(EndpointError::TooManyLongLinks)));
+
+    let (third, _) = endpoint(&ca, NodeRole::Agent);
+    let small = third.connect_long(addr(&master), &server.node_id).await.expect("connects");
+    let (mut send, _unread) = small.connection.open_bi().await.expect("opens");
+    assert!(send.write(&vec![0; 3 << 20]).await.expect("writes") <= 256 << 10);
+
+    drop(links);
+    agent.quic.wait_idle().await;
+    while matches!(reverse().await, Err(EndpointError::TooManyLongLinks)) {
+        tokio::task::yield_now().await;
+    }
+}

@@ -50,8 +50,11 @@ impl Endpoint {
         let (api, peer, kv) = (client(Alpn::Api)?, client(Alpn::Peer)?, client(Alpn::Kv)?);
         let configs = Arc::new(ClientConfigs { identity, agent, raft, api, peer, kv });
         *self.identity.write() = Some(configs);
-        self.server_configs
-            .send_replace(Some(transport::ServerConfigs::new(&server, self.options)));
+        self.server_configs.send_replace(Some(transport::ServerConfigs::new(
+            &server,
+            self.options,
+            self.long_links.clone(),
+        )));
         self.quic.set_server_config(Some(server));
         Ok(())
     }
