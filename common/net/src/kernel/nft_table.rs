@@ -75,7 +75,11 @@ impl OwnedTable {
         // The caller may be cancelled while nft runs.
         let was_contended = self.written.take().is_some_and(|written| written.is_contended);
         let is_updated = match update {
-            Some(change) if change.suits_netlink() => change.send(&self.name).await.is_ok(),
+            Some(change) if change.suits_netlink() => {
+                let sent = change.send(&self.name).await;
+                let warn = |error: &std::io::Error| tracing::warn!(table = self.name, %error, "failed to update an nftables table, replacing it");
+                sent.inspect_err(warn).is_ok()
+            }
             Some(change) => nft(&change.script(&self.name)).await.is_ok(),
             None => false,
         };
