@@ -29,7 +29,7 @@ ON_NETWORK: dict[str, object] = {
     "container": {**IMAGE, "portMappings": [{"containerPort": 80, "hostPort": 0}]},
     "networks": [{"mode": "container", "name": "backend"}],
 }
-# An operation's last effects come after its result.
+# An operation's last effects follow its result within a few milliseconds, and no event marks their end.
 AFTERMATH_S = 0.1
 CHECKED_TASKS = 20
 CLONE_NEWNS = 0x20000

@@ -18,6 +18,7 @@ APP_PORT, TCP_PORT, HTTP_PORT, HTTPS_PORT = 9000, 8081, 8082, 8083
 HOST = "web.lan"
 CONNECTIONS = 32
 IDLE_CONNECTIONS = 1000
+# Long enough for socket buffers to fill, and for pooled connections to expire, which takes 2 s.
 IDLE_SECONDS = 5
 STALLED_DOWNLOADS = 100
 PACE = 1000

@@ -1,10 +1,11 @@
-"""A volume move over a link with a round trip of 40 ms, beside TCP. The kernel may have no netem."""
+"""A volume move over a link with a round trip of 40 ms, beside TLS over TCP. netem may be missing."""
 
 import collections
 import multiprocessing
 import os
 import select
 import socket
+import ssl
 import statistics
 import subprocess
 import sys
@@ -21,11 +22,15 @@ ETH_P_ALL = 3
 SO_RCVBUFFORCE = 33
 FRAME_BYTES_MAX = 2048
 PORT = 9100
-SINK = f"""import socket
+SINK = f"""import socket, ssl, sys
+tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+tls.load_cert_chain(sys.argv[1])
 with socket.create_server(("", {PORT})) as server:
     print(flush=True)
-    with server.accept()[0] as connection:
-        while connection.recv(1 << 20): pass
+    with tls.wrap_socket(server.accept()[0], server_side=True) as connection:
+        left = int(sys.argv[2])
+        while left: left -= len(connection.recv(1 << 20))
+        connection.sendall(b".")
 """
 
 
@@ -69,14 +74,18 @@ def far_away(lab: Lab, host: Host) -> Iterator[None]:
         run("ip", "link", "del", "far")
 
 
-def tcp_seconds(host: Host, data: bytes) -> float:
-    with subprocess.Popen([*host.enter(), sys.executable, "-c", SINK], stdout=subprocess.PIPE) as sink:
+def tls_seconds(host: Host, data: bytes) -> float:
+    pem = f"{host.root}/sink.pem"
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=sink",
+                    "-keyout", pem, "-out", pem], check=True, capture_output=True)
+    tls = ssl.create_default_context(cafile=pem)
+    command = [*host.enter(), sys.executable, "-c", SINK, pem, str(len(data))]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as sink:
         assert sink.stdout and sink.stdout.readline()
         began = time.monotonic()
-        with socket.create_connection((host.address, PORT)) as connection:
-            connection.sendall(data)
-            connection.shutdown(socket.SHUT_WR)
-            connection.recv(1)
+        with tls.wrap_socket(socket.create_connection((host.address, PORT)), server_hostname="sink") as link:
+            link.sendall(data)
+            assert link.recv(1)
         return time.monotonic() - began
 
 
@@ -99,10 +108,10 @@ def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
     try:
         with far_away(lab, lab.agents[0]):
             lab.form()
-            times = [(move_seconds(lab, f"v{number}", data), tcp_seconds(lab.agents[0], data))
+            times = [(move_seconds(lab, f"v{number}", data), tls_seconds(lab.agents[0], data))
                      for number in range(rounds)]
     finally:
         lab.close()
     own, tcp = (megabytes / statistics.median(seconds) for seconds in zip(*times, strict=True))
-    rows.append((f"volume move of {megabytes} MB at 40 ms ({own:.1f} MB/s) against TCP, median of {rounds}",
+    rows.append((f"volume move of {megabytes} MB at 40 ms ({own:.1f} MB/s) against TLS, median of {rounds}",
                  f"{own / tcp:.2f} x", ">= 0.8 x"))
