@@ -80,9 +80,13 @@ async fn handle_request(
     let headers = request.headers().clone();
     let is_forwarded =
         request.extensions().get::<Origin>().is_some_and(|o| o.forward_target.is_some());
+    let service_prefix = endpoint::strip_service_prefix(request.uri()).map(|(prefix, _)| prefix);
     let outcome = admit(shared.clone(), body::discard_when_dropped(request)).await;
     let mut response = outcome.unwrap_or_else(|error| error.reply());
     let status = response.status();
+    if let Some(prefix) = service_prefix.filter(|_| status.is_success()) {
+        endpoint::restore_service_prefix(prefix, response.headers_mut());
+    }
     if status.is_client_error() {
         shared.counts.refused.fetch_add(1, Ordering::Relaxed);
     } else if status.is_server_error() {
@@ -111,7 +115,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
             .read(|state| agent.check(state, request.method(), request.uri().path()))?;
         (origin.peer, origin.user) = (Peer::Unix, None);
     }
-    if let Some(uri) = endpoint::strip_service_prefix(request.uri()) {
+    if let Some((_, uri)) = endpoint::strip_service_prefix(request.uri()) {
         *request.uri_mut() = uri;
     }
     if let Some(response) = web_ui::redirect_to_https(&shared, &origin, &request) {

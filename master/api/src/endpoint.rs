@@ -3,7 +3,8 @@
 use bramble_protocol::operations::{
     self as op, Endpoint, PathBehavior, PathParams, Resource, path,
 };
-use http::{Method, Uri};
+use http::header::LOCATION;
+use http::{HeaderMap, HeaderValue, Method, Uri};
 
 /// The resource that matches a request's path, and the variable parts of the path.
 #[derive(Clone)]
@@ -36,7 +37,7 @@ pub(crate) fn find(method: &Method, path: &str) -> Option<RouteMatch> {
 
 /// Removes the prefix under which DC/OS' Admin Router serves Marathon or Chronos. The request is then one for the
 /// target, with its permissions, and a leader of an earlier version understands it too.
-pub(crate) fn strip_service_prefix(uri: &Uri) -> Option<Uri> {
+pub(crate) fn strip_service_prefix(uri: &Uri) -> Option<(&'static str, Uri)> {
     const MARATHON: &[&str] =
         &["", "ui", "v2", "ping", "metrics", "logging", "help", "api-console"];
     let services = [
@@ -51,8 +52,22 @@ pub(crate) fn strip_service_prefix(uri: &Uri) -> Option<Uri> {
             path == *target || !target.is_empty() && path.starts_with(&format!("{target}/"))
         };
         let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-        targets.iter().any(is_below).then(|| format!("/{path}{query}").parse().ok())?
+        let target = targets.iter().any(is_below).then(|| format!("/{path}{query}").parse().ok());
+        Some((prefix, target??))
     })
+}
+
+/// Puts the prefix of a request before the path of a created resource's URL. A client behind a proxy that passes on
+/// only this prefix could not follow it otherwise. Redirects to the web UI stay, because its pages link to `/ui/`.
+pub(crate) fn restore_service_prefix(prefix: &str, headers: &mut HeaderMap) {
+    let url = headers.get(LOCATION).and_then(|location| location.to_str().ok());
+    let prefixed = url.and_then(|url| {
+        let (origin, path) = url.split_once("/v2/")?;
+        HeaderValue::try_from(format!("{origin}{prefix}/v2/{path}")).ok()
+    });
+    if let Some(location) = prefixed {
+        headers.insert(LOCATION, location);
+    }
 }
 
 /// Mesos serves the endpoints of a master with and without `/master`, and DC/OS adds `/mesos`.

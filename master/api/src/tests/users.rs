@@ -81,6 +81,8 @@ async fn the_paths_of_admin_router_respond_like_their_targets() {
     let created =
         root(&node, "POST", "/service/marathon/v2/apps", &json!({"id": "a", "cmd": "true"})).await;
     assert_eq!(created.status, 201);
+    let location = created.headers["location"].to_str().unwrap();
+    assert!(location.ends_with("/service/marathon/v2/apps/a"), "{location}");
     for path in ["/marathon/v1/bramble/users", "/service/chronos/v2/apps", "/marathonv2/apps"] {
         assert_eq!(root(&node, "GET", path, &json!({})).await.status, 404, "{path}");
     }
