@@ -1,6 +1,7 @@
 //! A successful API response, available both as the server's JSON and as a typed value.
 
 use super::error::ClientError;
+use crate::output::note;
 use anyhow::{Context, Result};
 use http::HeaderMap;
 use serde::de::DeserializeOwned;
@@ -46,6 +47,23 @@ impl<T: DeserializeOwned> ApiResponse<T> {
     pub fn warnings(&self) -> impl Iterator<Item = &str> {
         let headers = self.headers.get_all(http::header::WARNING).into_iter();
         headers.filter_map(|value| value.to_str().ok()?.strip_prefix("299 - \"")?.strip_suffix('"'))
+    }
+
+    /// Returns why the response may be out of date, if a node without a leader has served it from local data.
+    pub fn stale_reason(&self) -> Option<String> {
+        self.headers.get("x-bramble-stale")?;
+        let warning = self.headers.get(http::header::WARNING).and_then(|value| value.to_str().ok());
+        // The header has the RFC 7234 format: `110 - "text"`.
+        let message = warning.and_then(|warning| warning.split('"').nth(1));
+        Some(format!(
+            "{}; this may be out of date",
+            message.unwrap_or("this node cannot reach a master")
+        ))
+    }
+
+    /// Prints [`Self::stale_reason`] to standard error, so that it does not affect scripts that parse the output.
+    pub fn warn_if_stale(&self) -> bool {
+        self.stale_reason().inspect(|reason| note!("bramble: warning: {reason}")).is_some()
     }
 
     /// Wraps the body in a list with a single item.

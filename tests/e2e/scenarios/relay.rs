@@ -213,6 +213,16 @@ fn a_follower_proxies_every_request_to_the_leader() {
     });
     let message = rejected.json()["message"].as_str().unwrap_or_default().to_string();
     assert_eq!(message, "no leader: 1 of 2 masters is reachable");
+    let compose = second.root().join("compose.yaml");
+    std::fs::write(&compose, "name: shop\nservices: {web: {image: web, ports: ['8000:80']}}")
+        .unwrap();
+    let deployed = second.bramble(&["deploy", compose.to_str().unwrap()]);
+    let error = String::from_utf8_lossy(&deployed.stderr);
+    assert!(error.contains(&message) && !error.contains("unreachable"), "{error}");
+    let nodes = second.bramble(&["nodes"]);
+    assert!(String::from_utf8_lossy(&nodes.stderr).contains("warning: no leader"), "{nodes:?}");
+    let table = String::from_utf8_lossy(&nodes.stdout);
+    assert!(table.contains("unknown") && !table.contains("disconnected"), "{table}");
     first.up();
     eventually("a leader again", || {
         let response = second.api("GET", "/v2/apps", None);

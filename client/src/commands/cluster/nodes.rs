@@ -21,6 +21,9 @@ pub(crate) struct Node {
     pub name: String,
     master: Option<MasterView>,
     agent: Option<AgentView>,
+    /// Only a leader knows which agents are connected.
+    #[serde(skip)]
+    is_stale: bool,
 }
 
 impl Node {
@@ -45,6 +48,8 @@ impl Node {
 
     fn status(&self) -> &'static str {
         match (&self.agent, &self.master) {
+            (_, Some(master)) if self.is_stale && !master.answers => "unreachable",
+            _ if self.is_stale => "unknown",
             (Some(agent), _) if !agent.reachable => "unreachable",
             (Some(agent), _) if !agent.connected => "disconnected",
             (Some(AgentView { drain: Some(state), .. }), _) if state == "draining" => "draining",
@@ -64,16 +69,17 @@ impl Node {
 /// Returns all nodes, sorted by name.
 pub(crate) async fn fetch(client: &Client) -> Result<Vec<Node>> {
     let masters = client.call(op::ListMasters::new()).await?.parse()?;
-    let agents = client.call(op::ListAgents::new()).await?.with_subject("agent list").parse()?;
+    let agents = client.call(op::ListAgents::new()).await?.with_subject("agent list");
+    let (is_stale, agents) = (agents.warn_if_stale(), agents.parse()?);
     let mut nodes = BTreeMap::new();
     for master in masters {
         let (id, name) = (master.id.clone(), master.name.clone());
-        nodes.insert(id.clone(), Node { id, name, master: Some(master), agent: None });
+        nodes.insert(id.clone(), Node { id, name, master: Some(master), agent: None, is_stale });
     }
     for agent in agents {
         let node = nodes.entry(agent.id.clone()).or_default();
         (node.id, node.name) = (agent.id.clone(), agent.name.clone());
-        node.agent = Some(agent);
+        (node.agent, node.is_stale) = (Some(agent), is_stale);
     }
     let mut nodes: Vec<Node> = nodes.into_values().collect();
     nodes.sort_by(|left, right| left.name.cmp(&right.name));

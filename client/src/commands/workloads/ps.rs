@@ -1,14 +1,14 @@
 //! `ps`: lists tasks and their nodes, and with `--all` also tasks that exited.
 
 use super::apps::port_list;
+use super::pods;
 use super::ps_filter::{Filter, TaskFacts};
 use super::ps_format::Format;
-use super::{pods, stale};
 use crate::api::Client;
 use crate::api::marathon::Task;
 use crate::commands::args::GlobalArgs;
 use crate::commands::cluster::network;
-use crate::output::{print, print_json};
+use crate::output::{note, print, print_json};
 use crate::table::{Table, age};
 use anyhow::Result;
 use bramble_core::model::{AppId, LABEL_PROJECT, LABEL_RESTART, TaskId};
@@ -144,14 +144,11 @@ pub async fn list(
         let exited = exited.into_iter().filter(|_| selects_exited).map(|exit| exit.task_id);
         return print(&String::from_iter(running.chain(exited).map(|id| id + "\n"))).map(|()| 0);
     }
-    let stale = stale::reason(&response.headers);
-    if let Some(reason) = &stale {
-        stale::warn(reason);
-    }
+    let is_stale = response.warn_if_stale();
     let mut of_frameworks =
-        if stale.is_some() { Vec::new() } else { client.visible_framework_tasks(None).await };
+        if is_stale { Vec::new() } else { client.visible_framework_tasks(None).await };
     of_frameworks.retain(|task| is_shown(&task.framework) || is_shown(&task.id));
-    for name in args.names.iter().filter(|name| stale.is_none() && is_shown(name)) {
+    for name in args.names.iter().filter(|name| !is_stale && is_shown(name)) {
         if of_frameworks.iter().all(|task| task.id != *name) {
             of_frameworks.extend(client.visible_framework_tasks(Some(name)).await);
         }
@@ -170,7 +167,7 @@ pub async fn list(
         return Ok(0);
     }
     let is_narrow = stdout().is_terminal() && !args.no_trunc;
-    let members = if stale.is_some() { BTreeMap::new() } else { network::members(client).await };
+    let members = if is_stale { BTreeMap::new() } else { network::members(client).await };
     let instances: BTreeMap<String, MemberInstance> =
         members.into_values().flat_map(|member| member.instances).collect();
     let member = |task: &str| instances.get(TaskId::new(task).instance()?.as_str());
@@ -196,8 +193,8 @@ pub async fn list(
     }
     let containers = match pods::containers(client).await {
         // A node that cannot reach a master knows its own tasks, but not which pods they belong to.
-        Err(error) if stale.is_some() => {
-            stale::warn(&format!("containers of pods are not shown: {error}"));
+        Err(error) if is_stale => {
+            note!("bramble: warning: containers of pods are not shown: {error}");
             Vec::new()
         }
         result => result?,
@@ -225,7 +222,7 @@ pub async fn list(
             task.node,
         ]);
     }
-    if all && stale.is_none() {
+    if all && !is_stale {
         let tasks = response.parse()?.tasks;
         for app in client.apps().await?.parse()?.apps {
             let is_service = is_shown(&app.id) && app.labels.contains_key(LABEL_PROJECT);
