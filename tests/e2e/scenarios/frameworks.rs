@@ -398,6 +398,9 @@ fn tasks_get_names_limits_and_the_states_of_mesos() {
     assert_eq!(node.get("/tasks?task_id=db")["tasks"][0]["discovery"]["name"], "main.db");
     assert!(node.succeeds(&["ps", "db"]).contains("framework:My Batch"));
     assert!(node.succeeds(&["why", "slow"]).contains("Max completion time"));
+    let diagnosis = node.succeeds(&["why", "My Batch"]);
+    assert!(diagnosis.starts_with("framework My Batch: connected"), "{diagnosis}");
+    assert!(diagnosis.contains("task slow: TASK_FAILED"), "{diagnosis}");
 
     assert!(node.succeeds(&["frameworks", "kill", "db"]).contains("My Batch"));
     scheduler.until("db", "TASK_KILLING");

@@ -4,11 +4,17 @@ use crate::api::Client;
 use crate::commands::args::{GlobalArgs, Names};
 use crate::commands::listings::{self, Kind};
 use crate::output::print;
-use crate::table::Table;
+use crate::table::{Table, age};
 use anyhow::Result;
-use bramble_protocol::native::{Amounts, FrameworkTaskView, Quota, RoleUpdate, RoleView};
+use bramble_core::model::MesosState;
+use bramble_protocol::native::{
+    Amounts, FrameworkTaskView, FrameworkView, Quota, RoleUpdate, RoleView,
+};
 use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
+
+/// The number of a framework's failed tasks that `why` lists.
+const FAILURES_SHOWN: usize = 5;
 
 #[derive(Subcommand, Debug)]
 pub enum FrameworksCommand {
@@ -180,8 +186,52 @@ pub async fn frameworks(
     Ok(0)
 }
 
-/// Prints the state of the framework tasks with this ID. Returns `false` if there is none.
+/// Prints the state of a framework, or of the tasks with this ID. Returns `false` if there is neither.
 pub(crate) async fn explain(client: &Client, global: &GlobalArgs, id: &str) -> Result<bool> {
+    if explain_tasks(client, global, id).await? {
+        return Ok(true);
+    }
+    let Ok(response) = client.call(op::GetFramework::new(id)).await else { return Ok(false) };
+    if let Some(framework) = global.print_or_parse(response)? {
+        let active = client.call(op::ListFrameworks::new()).await?.parse()?;
+        print(&diagnosis(&framework, active.iter().any(|other| other.id == framework.id)))?;
+    }
+    Ok(true)
+}
+
+fn diagnosis(framework: &FrameworkView, is_active: bool) -> String {
+    let FrameworkView { name, active_tasks, offered, failover_timeout_seconds, .. } = framework;
+    let status = match (is_active, framework.connected) {
+        (false, _) => "removed",
+        (true, false) => "disconnected",
+        (true, true) => "connected",
+    };
+    let mut lines = vec![format!("framework {name}: {status}, active tasks: {active_tasks}")];
+    lines.push(if !is_active {
+"it was torn down. Its scheduler must subscribe with a new ID".into()
+} else if !framework.connected {
+        let timeout = age(*failover_timeout_seconds);
+        format!("start its scheduler: the framework and its tasks are removed after {timeout} without one")
+    } else if offered.cpus > 0.0 || offered.mem > 0.0 {
+        format!("its scheduler holds offers of {} cpus and {}", offered.cpus, mib(offered.mem))
+    } else {
+        "its scheduler holds no offers. If it waits for one, check its quota and share with `bramble role ls`".into()
+    });
+    let failed = framework.tasks.iter().filter(|task| {
+        use MesosState::{Dropped, Error, Failed, Gone, Lost, Unreachable};
+        matches!(
+            MesosState::parse(&task.state),
+            Some(Failed | Error | Lost | Dropped | Gone | Unreachable)
+        )
+    });
+    let describe = |task: &FrameworkTaskView| {
+        format!("task {}: {} on {}: {}", task.id, task.state, task.node, task.message)
+    };
+    lines.extend(failed.rev().take(FAILURES_SHOWN).map(describe));
+    lines.join("\n") + "\n"
+}
+
+async fn explain_tasks(client: &Client, global: &GlobalArgs, id: &str) -> Result<bool> {
     let response = client.call(op::ListFrameworkTasks::new().id(Some(id))).await.ok();
     let Some(response) = response.filter(|response| response.json.get(0).is_some()) else {
         return Ok(false);

@@ -17,7 +17,7 @@ const RECENT_EXIT_S: u64 = 300;
 
 #[derive(Args, Debug)]
 pub struct WhyArgs {
-    /// App ID (the leading slash is optional), job name, or a framework's task ID
+    /// App ID (the leading slash is optional), job name, framework name or ID, or a framework's task ID
     pub(crate) app: String,
 }
 
