@@ -30,11 +30,12 @@ impl Api {
     /// Translates a call from protobuf into JSON.
     ///
     /// # Errors
-    /// The bytes are not a protobuf message of this kind.
-    pub fn decode_call(self, bytes: &[u8]) -> Result<Value, WireError> {
+    /// The bytes are not a protobuf message of this kind, or it has more than `values_max` values.
+    pub fn decode_call(self, bytes: &[u8], mut values_max: usize) -> Result<Value, WireError> {
         wire::decode(
             &wire::message(if self == Self::Scheduler { "SchedulerCall" } else { "ExecutorCall" })?,
             bytes,
+            &mut values_max,
         )
     }
 

@@ -28,6 +28,8 @@ pub enum WireError {
     WireType(u32),
     #[error("the schema has no message {0}")]
     UnknownMessage(&'static str),
+    #[error("it has too many values")]
+    TooManyValues,
 }
 
 pub(super) fn message(name: &'static str) -> Result<MessageDescriptor, WireError> {
@@ -81,7 +83,11 @@ pub fn leaf_fields(name: &'static str) -> Result<Vec<(String, Value)>, WireError
 }
 
 /// As in proto2, unknown fields and unknown values of enums are skipped.
-pub(super) fn decode(message: &MessageDescriptor, bytes: &[u8]) -> Result<Value, WireError> {
+pub(super) fn decode(
+    message: &MessageDescriptor,
+    bytes: &[u8],
+    values_left: &mut usize,
+) -> Result<Value, WireError> {
     let (mut input, mut object) = (CodedInputStream::from_bytes(bytes), Map::new());
     while let Some(tag) = input.read_raw_tag_or_eof()? {
         let number = tag >> 3;
@@ -102,12 +108,12 @@ pub(super) fn decode(message: &MessageDescriptor, bytes: &[u8]) -> Result<Value,
             value.into_iter().for_each(|value| insert(&mut object, &field, value))
         };
         if wire_type == expected {
-            add(read(&kind, &mut input)?);
+            add(read(&kind, &mut input, values_left)?);
         } else if wire_type == WireType::LengthDelimited && field.is_repeated() {
             let packed = input.read_bytes()?;
             let mut items = CodedInputStream::from_bytes(&packed);
             while !items.eof()? {
-                add(read(&kind, &mut items)?);
+                add(read(&kind, &mut items, values_left)?);
             }
         } else {
             return Err(WireError::WireType(number));
@@ -129,9 +135,14 @@ fn insert(object: &mut Map<String, Value>, field: &FieldDescriptor, mut value: V
     }
 }
 
-fn read(kind: &RuntimeType, input: &mut CodedInputStream<'_>) -> Result<Option<Value>, WireError> {
+fn read(
+    kind: &RuntimeType,
+    input: &mut CodedInputStream<'_>,
+    values_left: &mut usize,
+) -> Result<Option<Value>, WireError> {
+    *values_left = values_left.checked_sub(1).ok_or(WireError::TooManyValues)?;
     Ok(Some(match kind {
-        RuntimeType::Message(message) => decode(message, &input.read_bytes()?)?,
+        RuntimeType::Message(message) => decode(message, &input.read_bytes()?, values_left)?,
         // Mesos does not check that strings are UTF-8.
         RuntimeType::String => String::from_utf8_lossy(&input.read_bytes()?).into(),
         RuntimeType::VecU8 => BASE64_STANDARD.encode(input.read_bytes()?).into(),
@@ -206,6 +217,10 @@ fn write(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn decode(message: &MessageDescriptor, bytes: &[u8]) -> Result<Value, WireError> {
+        super::decode(message, bytes, &mut { usize::MAX })
+    }
 
     fn task() -> Value {
         json!({

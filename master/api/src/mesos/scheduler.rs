@@ -68,7 +68,7 @@ async fn read(call: &RequestContext, api: Api, body: Body) -> Result<Value, ApiE
     if !is_protobuf(call.headers.get(CONTENT_TYPE)) {
         return body::any_json(&call.headers, body).await;
     }
-    let decoded = api.decode_call(&body::read(&call.headers, body).await?);
+    let decoded = api.decode_call(&body::read(&call.headers, body).await?, usize::MAX);
     decoded.map_err(|error| ApiError::MalformedProtobuf(error.to_string()))
 }
 

@@ -6,6 +6,7 @@
 
 mod journal;
 mod leader;
+mod request;
 mod server;
 mod session;
 

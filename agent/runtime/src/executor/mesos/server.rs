@@ -1,5 +1,6 @@
 //! Serves an executor's calls, and moves its events and updates between it and the leader.
 
+use super::request::Reader;
 use super::{Journal, Leader, Session};
 use crate::runtime::cgroup::Hierarchies;
 use bramble_core::model::ExecutorUpdate;
@@ -11,8 +12,8 @@ use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full, Limited, StreamBody};
-use hyper::body::{Frame, Incoming};
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::{Body, Frame, Incoming};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -28,8 +29,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-/// As in the node's API.
-const CALL_BYTES_MAX: usize = 8 * 1024 * 1024;
 const CONNECTIONS_MAX: usize = 256;
 /// The leader's events that may wait for the executor. Further ones wait on the leader.
 const EVENTS_MAX: usize = 16;
@@ -61,6 +60,7 @@ impl Stream {
 pub(super) struct Server {
     leader: Leader,
     journal: Journal,
+    reader: Reader,
     /// The container's cgroup, whose processes are the only clients.
     cgroup: (Hierarchies, String),
     session: watch::Sender<Session>,
@@ -82,8 +82,8 @@ fn with_type(mut reply: Reply, encoding: Encoding) -> Reply {
 
 impl Server {
     pub fn new(leader: Leader, journal: Journal, cgroup: (Hierarchies, String)) -> Self {
-        let (session, stream, unwritten) = <_>::default();
-        Self { leader, journal, cgroup, session, stream, unwritten }
+        let (reader, session, stream, unwritten) = <_>::default();
+        Self { leader, journal, reader, cgroup, session, stream, unwritten }
     }
 
     pub async fn run(self: Arc<Self>, listener: TcpListener) {
@@ -170,18 +170,13 @@ impl Server {
         json!({ "id": agent["id"]["value"], "hostname": agent["hostname"], "attributes": attributes })
     }
 
-    async fn call(&self, request: Request<Incoming>) -> Result<Reply, String> {
+    async fn call(
+        &self,
+        request: Request<impl Body<Data = Bytes, Error: std::error::Error + Send + Sync + 'static>>,
+    ) -> Result<Reply, String> {
         let (head, body) = request.into_parts();
-        let bytes = Limited::new(body, CALL_BYTES_MAX)
-            .collect()
-            .await
-            .map_err(|error| error.to_string())?
-            .to_bytes();
-        let body = if is_protobuf(head.headers.get(CONTENT_TYPE)) {
-            Api::Executor.decode_call(&bytes).map_err(|error| error.to_string())?
-        } else {
-            bramble_protocol::json::read(&bytes).map_err(|error| error.to_string())?
-        };
+        let read = self.reader.read(body, is_protobuf(head.headers.get(CONTENT_TYPE))).await;
+        let (body, _share) = read.map_err(|error| error.to_string())?;
         let (framework_id, executor_id, call) =
             call::executor(&body).map_err(|error| error.to_string())?;
         if framework_id.as_str() != self.leader.framework_id
