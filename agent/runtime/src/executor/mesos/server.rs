@@ -312,3 +312,6 @@ impl Server {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
