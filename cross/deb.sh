@@ -18,17 +18,19 @@ fail() {
 binary=$(cross/build.sh "$target" | tail -n 1)
 triple=$(basename "$(dirname "$(dirname "$binary")")")
 # The man pages are the same for all targets, so a binary that runs on this host generates them.
-manual=target/manual
+# cargo-deb looks for `target/release/` in the binary's directory, and warns of any other path in `target`.
+manual=$(dirname "$binary")/manual
 rm -rf "$manual" && mkdir -p "$manual"
 here=${BRAMBLE_HOST:-$binary}
 "$here" --version >/dev/null 2>&1 || { tests/build.sh --bin bramble --test tidy >&2 && here=target/debug/bramble; }
 "$here" manual "$manual"
 # The main page is not generated; see cross/packaging/deb/bramble.1.
 rm "$manual/bramble.1"
+gzip -9n "$manual"/*.1
 for shell in bash zsh fish; do
     "$here" completion "$shell" >"$manual/$shell"
 done
-python3 cross/notices.py > target/NOTICES
+python3 cross/notices.py | tee target/NOTICES > "$(dirname "$binary")/NOTICES"
 # Nothing is compiled here, so the host toolchain is sufficient.
 package=$(cargo deb --no-build --no-strip --profile "${PROFILE:-release}" --target "$triple" -p bramble | tail -n 1)
 [[ -e $package ]] || fail "cargo-deb produced no package"
