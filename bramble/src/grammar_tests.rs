@@ -229,7 +229,8 @@ fn every_mentioned_command_parses() {
     let mut count = 0;
     for file in files {
         // These describe earlier releases.
-        let allows_old_spelling = file.ends_with("upgrade.md") || file.ends_with("spellings.rs");
+        let allows_old_spelling =
+            file.ends_with("upgrade-notes.md") || file.ends_with("spellings.rs");
         let text = std::fs::read_to_string(&file).unwrap_or_default();
         let mut lines = mentions(&text);
         if file.extension().is_some_and(|extension| extension == "rs") {

@@ -1,4 +1,4 @@
-//! Decides who may use the API (docs/guides/users.md). An API client can run code as root, so
+//! Decides who may use the API (docs/reference/access.md). An API client can run code as root, so
 //! other hosts have no access unless the operator allows it, and cross-site web pages never do.
 //!
 //! This module only makes the decision; `error` builds the response to a rejected request.

@@ -29,7 +29,7 @@ cat > "$work/page" <<'TEXT'
 
 <!-- Generated from image-tools/disk/src/hardware and the kernel packages by `tests/acceptance/vm/boards.sh docs`. -->
 
-These are the devices for which each [node image](../guides/node-images.md#boards) has a driver and its firmware. A driver
+These are the devices for which each [node image](node-image.md#boards) has a driver and its firmware. A driver
 usually supports more models than its row names. No image has been run on real hardware.
 TEXT
 for board in "${boards[@]}"; do

@@ -1,6 +1,6 @@
 //! Builds a container's mount list. Reads the host but never changes it, except to create missing
 //! volume directories. Must never expose more of the host to a command task than
-//! docs/guides/images.md lists.
+//! docs/reference/images.md lists.
 
 use super::error::ConfigError;
 use super::launch::{ExternalMount, Host, Launch};

@@ -18,7 +18,7 @@ pub enum AgentsCommand {
     Resources,
     /// Set an agent's attributes and roles
     ///
-    /// Example: `bramble node set pi-1 rack=r1 --role gpu`
+    /// Example: `bramble node set pi-1 rack=r1`
     ///
     /// These values override the agent's startup settings and persist across restarts. Tasks whose
     /// constraints are no longer met are migrated, one per app at a time.

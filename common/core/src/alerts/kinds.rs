@@ -60,7 +60,7 @@ alert_kinds! {
     /// A master's Raft log is [damaged](../guides/backup-and-recovery.md#corrupt-storage), and the
     /// master is rejoining.
     LogDamaged: "log-damaged", Cluster, Short;
-    /// A master's clock is not set, or differs from the [cluster's date](../guides/operations.md#clocks) by more
+    /// A master's clock is not set, or differs from the [cluster's date](nodes.md#clocks) by more
     /// than a minute.
     Clock: "clock", Cluster, Long;
     /// No reachable node is on the network of the cluster address.
@@ -124,7 +124,7 @@ alert_kinds! {
     BackupFailed: "backup-failed", Cluster, Immediate;
     /// Two scheduled backups in a row are due, because the first has not finished or backups are paused.
     BackupOverdue: "backup-overdue", Cluster, Short;
-    /// An image could not be [copied](../guides/images.md#spare-copies), although no registry has it or a volume's
+    /// An image could not be [copied](images.md#spare-copies), although no registry has it or a volume's
     /// replica needs it.
     ImageSingleCopy: "image-single-copy", Cluster, Short;
     /// A [certificate](../guides/http.md#check-certificates) is missing, invalid or about to

@@ -65,12 +65,12 @@ settings! {
     "API" {
         /// The listen address of the API and web UI. The default covers IPv4 and IPv6.
         HTTP = "http", "[::]:8080", Node, Value("ADDR") => address -> SocketAddr;
-        /// An additional listen address for [Chronos clients](../guides/jobs.md#chronos-api), such as `0.0.0.0:4400`.
+        /// An additional listen address for [Chronos clients](jobs.md#chronos-api), such as `0.0.0.0:4400`.
         CHRONOS = "chronos", "", Node, Value("ADDR") => addresses -> Vec<SocketAddr>;
         /// Additional listen addresses for [Mesos frameworks](../guides/frameworks.md) and tools, separated by
         /// commas, such as `0.0.0.0:5050,0.0.0.0:5051`.
         MESOS = "mesos", "", Node, Value("ADDR") => addresses -> Vec<SocketAddr>;
-        /// Disables [authentication](../guides/users.md#api-access), for testing only.
+        /// Disables [authentication](access.md#api-access), for testing only.
         OPEN_API = "open-api", "false", Node, Switch => switch -> bool;
         /// A secret of at least 8 characters, or its yescrypt hash. While this node is the leader and the cluster has
         /// no users, the secret creates the first user in the web UI.
@@ -124,7 +124,7 @@ settings! {
         /// routes. `route` opens the routes to everyone, and the service ports only to the cluster. With `off`, only
         /// the VIPs of apps on networks are served.
         SERVICE_PORTS = "service-ports", "network", Node, Value("WHO") => service_access -> ServiceAccess;
-        /// The UDP port of the [tunnels](../guides/networks.md#transport) between nodes. The default is the `quic`
+        /// The UDP port of the [tunnels](networking.md#transport) between nodes. The default is the `quic`
         /// port plus 1 (7444).
         WIREGUARD_PORT = "wireguard-port", "", Node, Value("PORT") => port -> Option<u16>;
         /// The directory URL of an [ACME server](../guides/http.md#get-certificates-with-acme). Setting it means that
@@ -154,7 +154,7 @@ settings! {
     "Timeouts and rebalancing" {
         // The default matches Mesos: five pings at 15 s intervals.
         /// How long the cluster waits for an agent whose process has exited before it marks the tasks as
-        /// [unreachable](../guides/operations.md#unreachable-nodes).
+        /// [unreachable](nodes.md#unreachable-nodes).
         AGENT_TIMEOUT = "agent-timeout", "75s", Masters, Value("DURATION") => timeout -> Duration;
         // By default, a master remains a voter across a reboot.
         /// How long a voter can be unreachable before another master replaces it.
@@ -164,20 +164,20 @@ settings! {
         UPDATE_GRACE = "update-grace", "10m", Masters, Value("DURATION") => timeout_or_zero -> Duration;
         /// Moves tasks to new and returning nodes.
         REBALANCE = "rebalance", "true", Masters, Negated => switch -> bool;
-        /// Keeps a [spare copy](../guides/images.md#spare-copies) of each app's image on a node that could take the app over.
+        /// Keeps a [spare copy](images.md#spare-copies) of each app's image on a node that could take the app over.
         SPARE_IMAGES = "spare-images", "true", Masters, Negated => switch -> bool;
     }
     "Cluster settings" {
-        /// How long a node can be [unreachable](../guides/operations.md#unreachable-nodes) before its tasks are
-        /// replaced, from `1s` to `7d`. A value below the [detection time](../guides/operations.md#unreachable-nodes)
+        /// How long a node can be [unreachable](nodes.md#unreachable-nodes) before its tasks are
+        /// replaced, from `1s` to `7d`. A value below the [detection time](nodes.md#unreachable-nodes)
         /// has no effect. `auto` allows 20 seconds for nodes with the attribute `uplink=wifi` or a network dropout in
         /// the last 24 hours, and no extra time for other nodes.
         DROPOUT_TOLERANCE = "dropout-tolerance", "auto", Cluster, Absent => timeout -> Duration;
-        /// The [cluster range](../guides/networks.md#addresses) in CIDR notation, with a prefix length from 8 to 24.
+        /// The [cluster range](networking.md#addresses) in CIDR notation, with a prefix length from 8 to 24.
         /// It must not overlap a node's networks or the ranges of the container bridges. A change restarts all tasks
         /// on networks, and requires `--force` while there are any.
         NETWORK_RANGE = "network-range", "auto", Cluster, Absent => range -> Ipv4Cidr;
-        /// `plain` selects [unencrypted routing](../guides/networks.md#transport) between nodes on one link.
+        /// `plain` selects [unencrypted routing](networking.md#transport) between nodes on one link.
         NETWORK_TRANSPORT = "network-transport", "wireguard", Cluster, Absent => transport -> Option<OverlayTransport>;
         /// A [floating LAN address](../guides/networks.md#floating-cluster-address) that one healthy node holds.
         CLUSTER_ADDRESS = "cluster-address", "none", Cluster, Absent => cluster_address -> Ipv4Addr;
@@ -194,7 +194,7 @@ settings! {
         /// tasks keep running. A node on which the port is in use keeps its current port.
         API_PORT = "api-port", "default", EachNode, Absent => api_port -> u16;
         /// Lets a node on which bramble has enabled IP forwarding [route other hosts'
-        /// packets](../guides/install.md#ip-forwarding).
+        /// packets](networking.md#ip-forwarding).
         FORWARD_ALL = "forward-all", "false", EachNode, Absent => switch -> bool;
     }
 }

@@ -1,5 +1,5 @@
 //! A read-only subset of the Docker Engine API, in which the cluster appears as one host
-//! (docs/guides/docker-socket.md). It stores nothing: every response comes from the state or from an agent.
+//! (docs/reference/docker-api.md). It stores nothing: every response comes from the state or from an agent.
 
 pub(super) mod container;
 mod describe;

@@ -86,7 +86,7 @@ labels! {
         resizes_by_restart() -> bool = parse::resize, Warn, in_place(ROUTING_LABELS);
     }
     Lifecycle {
-        /// With `docker`, the tasks [behave like Docker's containers](../guides/compose.md#lifecycle).
+        /// With `docker`, the tasks [behave like Docker's containers](projects.md#lifecycle).
         /// Apps from Compose files and `docker run` get this value.
         LABEL_LIFECYCLE = "BRAMBLE_LIFECYCLE", "`marathon` (default), `docker`";
         has_docker_lifecycle() -> bool = parse::lifecycle, Reject, NEW_TASKS;
@@ -221,14 +221,14 @@ labels! {
         LABEL_CERTIFICATE = "BRAMBLE_CERTIFICATE", "The name of a secret";
         certificate() -> Option<&'a str> = parse::text, Warn, in_place(ROUTING_LABELS);
 
-        /// Sets how long a request to a route may [make no progress](../guides/http.md#timeouts)
+        /// Sets how long a request to a route may [make no progress](http.md#timeouts)
         /// before its response starts.
         "BRAMBLE_HTTP_TIMEOUT", "`1s` to `7d`; default `60s`";
         http_timeout_ms() -> Option<u64> =
             parse::duration, RejectNew(|text| duration_ms(text).map(drop)), in_place(ROUTING_LABELS);
 
         /// Sets how long open connections may
-        /// [delay a task's stop signal](../guides/http.md#long-requests-during-updates).
+        /// [delay a task's stop signal](http.md#long-requests-during-updates).
         "BRAMBLE_DRAIN_TIMEOUT", "`1s` to `1h`; default `1s`";
         drain_timeout_ms() -> Option<u64> =
             parse::duration, RejectNew(parse::check_drain_timeout), in_place(ROUTING_LABELS);
