@@ -18,6 +18,7 @@ import typing
 from image import busybox_image
 from lab import Lab
 from page import browser
+from volumes import running_on
 
 if typing.TYPE_CHECKING:
     from playwright.sync_api import Browser
@@ -45,6 +46,7 @@ while :; do
   [ $((RANDOM % 12)) != 0 ] || echo "WARN Slow response from api" >&2
   busybox head -c $((RANDOM % 9 + 1))000000 /dev/zero | busybox md5sum > /dev/null; sleep 2
 done"""
+HTTPD = b'#!/bin/sh\nexec busybox httpd "$@"\n'
 IDLE = "exec sleep 100000"
 PROJECT = f"""
 name: shop
@@ -151,7 +153,6 @@ def capture_all(chromium: Browser, lab: Lab, state: str, views: tuple[str, ...])
 
 
 def run(lab: Lab, root: str, chromium: Browser) -> None:
-    lab.resources = ["--resources", "cpus:4;mem:8192;disk:32768"]
     lab.form()
     capture_all(chromium, lab, "empty", VIEWS)
     deploy_healthy(lab, root)
@@ -167,6 +168,34 @@ def run(lab: Lab, root: str, chromium: Browser) -> None:
     capture_all(chromium, lab, "failing", (*VIEWS, *DETAILS))
 
 
+def follow_tutorial(lab: Lab, root: str, chromium: Browser) -> None:
+    first, second = lab.masters[:2]
+    tutorial = (DOCS.parent / "getting-started.md").read_text()
+    pathlib.Path(root, "compose.yaml").write_text(tutorial.split("```yaml\n")[1].split("```")[0])
+    busybox_image(f"{root}/busybox.tar", ["busybox:latest"], [("bin/httpd", HTTPD)])
+
+    def bramble(*words: str) -> None:
+        first.inside("env", f"BRAMBLE_RUN_DIR={first.root}/run", first.binary, *words)
+
+    lab.form()
+    bramble("load", f"{root}/busybox.tar")
+    bramble("compose", "-f", f"{root}/compose.yaml", "up", "-d")
+    capture(chromium, f"{url_of(lab)}apps/notes", DOCS / "tutorial-project.png")
+    bramble("volume", "update", "notes_pages", "--size=64M", "--copies=2", "--failover=auto",
+            "--failover-after=15s")
+    bramble("restart", "notes")
+    lab.wait("the replica", lambda: "moves to" in first.verb_output("node", "what-if", first.name), pause=1)
+    lab.wait("the restart", lambda: not first.must("GET", "/v2/deployments"))
+    before = running_on(second, "notes/web")
+    first.unplug()
+    lab.wait("the failover", lambda: running_on(second, "notes/web") not in (None, before), pause=1)
+    url, page = f"http://{second.address}:8080/ui/", chromium.new_page()
+    page.goto(url)
+    for app_state in ("starting", "down"):
+        page.locator(".stat", has_text=app_state).wait_for(state="detached")
+    capture(chromium, url, DOCS / "tutorial-failover.png")
+
+
 def main() -> None:
     if os.environ.get("BRAMBLE_BENCH_INSIDE") != "1":
         os.environ["BRAMBLE_BENCH_INSIDE"] = "1"
@@ -175,12 +204,15 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="bramble-demo-") as root:
         pathlib.Path(root, "fonts.conf").write_text(FONTS)
         os.environ["FONTCONFIG_FILE"] = f"{root}/fonts.conf"
-        lab = Lab(os.path.abspath(sys.argv[1]), root, masters=3, agents=1, prefix="pi-")
-        try:
-            with browser() as chromium:
-                run(lab, root, chromium)
-        finally:
-            lab.close()
+        for scene, agents in ((follow_tutorial, 0), (run, 1)):
+            directory = tempfile.mkdtemp(dir=root)
+            lab = Lab(os.path.abspath(sys.argv[1]), directory, masters=3, agents=agents, prefix="pi-")
+            lab.resources = ["--resources", "cpus:4;mem:8192;disk:32768"]
+            try:
+                with browser() as chromium:
+                    scene(lab, directory, chromium)
+            finally:
+                lab.close()
 
 
 if __name__ == "__main__":

@@ -19,6 +19,7 @@ mod format;
 mod formation;
 mod framework_results;
 mod frameworks;
+mod getting_started;
 mod jobs;
 mod journal;
 mod key_rotation;

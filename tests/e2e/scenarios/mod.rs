@@ -28,7 +28,6 @@ mod fetch;
 pub(crate) mod frameworks;
 pub mod full_backup;
 mod full_disk;
-mod getting_started;
 mod golden;
 mod grammar;
 mod groups;
