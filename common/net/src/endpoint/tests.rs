@@ -169,7 +169,7 @@ async fn concurrent_joins_are_limited() {
     let (master, _) = endpoint(&ca, NodeRole::Full);
     let (joiner, _) = endpoint(&ca, NodeRole::Agent);
     let mut open_links = Vec::new();
-    for _ in 0..JOINS_MAX {
+    for _ in 0..accept::JOINS_MAX {
         let dialled = joiner.connect(addr(&master), Alpn::Join, None).await.expect("connects");
         open_links.push((dialled, master.accept().await.expect("accepts")));
     }
