@@ -221,7 +221,7 @@ fn app_row(context: &Context<'_>, table: &mut Table<'_>, health: &Health<'_>, is
     };
     table.row_with_class(
         id,
-        is_member.then_some("member"),
+        Some(if is_member { "brief member" } else { "brief" }),
         [
             html! {
                 a href=(links::app_url(id)) { (name) }
