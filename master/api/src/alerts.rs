@@ -53,8 +53,14 @@ impl Api {
         let route = self.masters.leader_route().borrow().clone();
         match route {
             LeaderRoute::Local { .. } | LeaderRoute::NoLeader => Some(self.alerts().await),
+            // A follower that cannot win a pre-vote starts no election, and so keeps naming its last leader.
+            LeaderRoute::Remote(_) if !self.hears_from_leader() => Some(self.alerts().await),
             LeaderRoute::Remote(_) | LeaderRoute::Masters(_) => None,
         }
+    }
+
+    fn hears_from_leader(&self) -> bool {
+        self.roster().is_some_and(|roster| roster.membership.hears_from_leader())
     }
 
     fn own_subject(&self) -> AlertSubject {
@@ -65,8 +71,7 @@ impl Api {
         let node = self.own_subject();
         let Some(rejection) = self.dismissal() else {
             let reason = self.no_leader_reason().await;
-            let is_alive =
-                self.roster().is_some_and(|roster| roster.membership.hears_from_leader());
+            let is_alive = self.hears_from_leader();
             let route = self.masters.leader_route().borrow().clone();
             return match route {
                 LeaderRoute::Remote(leader) if is_alive => {

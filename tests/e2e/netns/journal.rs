@@ -1,10 +1,11 @@
 //! The journal and logs across nodes, power cuts and the loss of the leader.
 
-use crate::netns::cluster::{Cluster, sleep_app};
+use crate::netns::cluster::{Cluster, hosts, sleep_app};
 use crate::scenarios::backup_items::schedule;
 use crate::scenarios::volumes::sh;
 use bramble_tests::{Client, ResticServer, e2e};
 use serde_json::Value;
+use std::time::Duration;
 
 fn events(cluster: &Cluster, host: usize, query: &str) -> Option<Vec<Value>> {
     cluster.try_get(host, &format!("/v1/bramble/events?{query}"))?.as_array().cloned()
@@ -53,6 +54,21 @@ fn the_stop_of_a_master_is_listed_while_it_is_down() {
     cluster.lab.node_mut(other).stop(nix::sys::signal::Signal::SIGTERM);
     let listed = cluster.lab.node(leader).succeeds(&["events", "--since", "1h"]);
     assert!(listed.contains("stopped bramble"), "{listed}");
+}
+
+#[e2e(slots = 3)]
+fn the_last_follower_reports_the_loss_of_quorum() {
+    let mut cluster = Cluster::of(hosts(3, 0), 3);
+    (0..3).for_each(|host| {
+        cluster.lab.node_mut(host).set_timer("webhook-delay", Duration::from_secs(1))
+    });
+    cluster.start_all();
+    let leader = cluster.leader();
+    let (follower, survivor) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.lab.power_off(follower);
+    cluster.lab.power_off(leader);
+    let saved = cluster.lab.node(survivor).data_dir().join("master/journal/cluster/00000000");
+    cluster.wait_for("the alert", || std::fs::read_to_string(&saved).ok()?.find("no-quorum"));
 }
 
 #[e2e(slots = 2)]

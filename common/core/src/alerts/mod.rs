@@ -119,7 +119,8 @@ impl Alert {
     pub fn no_quorum(absence: &str) -> Self {
         let what = format!(
             "no quorum ({absence}). Nothing can be deployed or rescheduled. Tasks keep running, \
-             except those labelled MARATHON_SINGLE_INSTANCE_APP, which stop when their lease expires"
+             except those that must not run twice: job runs, apps labelled MARATHON_SINGLE_INSTANCE_APP, \
+             and apps that write to a share or use a volume with automatic failover"
         );
         let remedy = "bring a majority of the voting masters back; `bramble doctor` on a master \
             reports a damaged log. If they are lost for good, and no master has a leader, run `bramble recover` on a remaining \
