@@ -135,6 +135,11 @@ pub enum Event {
     AgentChanged {
         agent_id: AgentId,
     },
+    /// A replica has taken a volume from its owner.
+    VolumeFailedOver {
+        volume_id: VolumeId,
+        to: AgentId,
+    },
     /// An agent started or stopped draining.
     AgentDraining {
         agent_id: AgentId,

@@ -167,6 +167,10 @@ pub enum Activity {
     },
     LoggedIn,
     LoginRefused,
+    /// The record has the volume's scope and its new owner.
+    VolumeFailedOver {
+        volume: String,
+    },
 }
 
 impl Activity {
@@ -179,6 +183,7 @@ impl Activity {
             | Self::NodeOffline
             | Self::BackupFailed { .. }
             | Self::DeploymentTimedOut
+            | Self::VolumeFailedOver { .. }
             | Self::RunEnded { outcome: Outcome::Failed, .. } => Severity::Error,
             Self::TaskExited { code: Some(0), reason: None | Some(ExitReason::Exited), .. } => {
                 Severity::Info

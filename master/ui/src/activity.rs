@@ -105,6 +105,7 @@ fn subject(t: Language, state: &State, record: &Record) -> (String, Option<Strin
         (Activity::Request { .. } | Activity::LoggedIn | Activity::LoginRefused, ..) => {
             (actor(t, record), None)
         }
+        (Activity::VolumeFailedOver { volume }, ..) => (volume.clone(), None),
         (_, Some(path), _) => {
             let (name, url) = links::workload(state, path);
             (name, (state.apps.contains_key(path) || !path.owner().is_app()).then_some(url))
@@ -177,6 +178,7 @@ fn predicate(t: Language, record: &Record) -> String {
             Outcome::Unknown | Outcome::Unreported => t.event_run_unknown().into(),
         },
         Activity::Scaled { before, after } => t.event_scaled_by(before, after, actor(t, record)),
+        Activity::VolumeFailedOver { .. } => t.event_failed_over(node),
         Activity::KeysRotated => t.event_keys_rotated().into(),
         Activity::Restarted => t.event_restarted(actor(t, record)),
         Activity::NodeStopped => t.event_stopped().into(),

@@ -6,8 +6,14 @@ use bramble_tests::{BusyboxImage, Node, bramble, e2e, require_btrfs, require_pro
 
 const TUTORIAL: &str = include_str!("../../../docs/getting-started.md");
 /// These only read, so a user would repeat them until the cluster has caught up.
-const READS: [&str; 5] =
-    ["bramble ps", "bramble logs", "bramble node", "bramble doctor", "curl -s localhost"];
+const READS: [&str; 6] = [
+    "bramble ps",
+    "bramble logs",
+    "bramble node",
+    "bramble events",
+    "bramble doctor",
+    "curl -s localhost",
+];
 
 #[derive(Debug)]
 enum Step {

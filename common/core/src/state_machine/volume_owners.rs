@@ -6,6 +6,7 @@
 use super::{compat, instances, status};
 use crate::command::{FoundVolume, VolumeRejection};
 use crate::event::Event;
+use crate::level;
 use crate::model::{
     AgentId, AppId, InstanceId, OperationKind, Replica, ReplicaState, State, TaskState, TaskStatus,
     Time, VolumeFormat, VolumeId, VolumeOperation,
@@ -186,7 +187,15 @@ pub(super) fn fail_over(
     let group = state.moves_with(id).into_iter().filter(|id| has_copy(id));
     let group: Vec<VolumeId> = group.cloned().collect();
     let reason = format!("its volume failed over to {}", state.agent_name(to));
-    Ok(group.iter().flat_map(|id| seize(state, id, to, &reason)).collect())
+    let mut events = Vec::from_iter(group.iter().flat_map(|id| seize(state, id, to, &reason)));
+    if state.supports(level::NODE_LOSS) {
+        events.extend(
+            group
+                .into_iter()
+                .map(|volume_id| Event::VolumeFailedOver { volume_id, to: to.clone() }),
+        );
+    }
+    Ok(events)
 }
 
 pub(super) fn adopt(state: &mut State, id: &VolumeId, epoch: u64, found: &FoundVolume) -> Outcome {

@@ -52,6 +52,11 @@ fn record_of(state: &State, event: &Event) -> Option<Record> {
             of_agent(agent_id, Activity::DrainStarted)
         }
         Event::AgentDraining { agent_id, .. } => of_agent(agent_id, Activity::DrainEnded),
+        Event::VolumeFailedOver { volume_id, to } => {
+            let volume = state.volumes.get(volume_id)?;
+            let activity = Activity::VolumeFailedOver { volume: volume.name.clone() };
+            Record::of(&AppId::new(&volume.scope), activity).on(&state.agent_name(to))
+        }
         Event::BackupFinished { error } => {
             let failure = error.clone().map(|error| Activity::BackupFailed { error });
             Record::of(&AppId::new("/"), failure.unwrap_or(Activity::BackupFinished))

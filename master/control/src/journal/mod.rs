@@ -35,8 +35,10 @@ pub const SYNC_INTERVAL: Duration = Duration::from_secs(2);
 const ORIGIN_CHARS: usize = 8;
 /// Longer messages and request lines are cut off at this many characters.
 const TEXT_CHARS_MAX: usize = 1000;
-/// The number of unclean starts that wait for the notifier.
-const UNCLEAN_STARTS_MAX: usize = 64;
+/// The number of incidents that wait for the notifier.
+const INCIDENTS_MAX: usize = 64;
+/// Errors of these kinds are over when they are recorded, so no alert reports them.
+const INCIDENT_KINDS: [&str; 2] = ["node-started", "volume-failed-over"];
 
 pub struct Journal {
     origin: String,
@@ -57,7 +59,7 @@ struct Contents {
     latest: Time,
     uptime: Option<Uptime>,
     corrections: Corrections,
-    unclean_starts: Vec<Record>,
+    incidents: Vec<Record>,
 }
 
 impl Contents {
@@ -65,11 +67,9 @@ impl Contents {
         for line in Line::all(text).filter(|line| self.logs[class as usize].push(line)) {
             track_alert(&mut self.open_alerts, &line);
             self.corrections.track(&line);
-            if class == Class::Cluster
-                && line.severity == Severity::Error
-                && self.unclean_starts.len() < UNCLEAN_STARTS_MAX
-            {
-                self.unclean_starts.extend(line.record_of_kind("node-started"));
+            if line.severity == Severity::Error && self.incidents.len() < INCIDENTS_MAX {
+                self.incidents
+                    .extend(INCIDENT_KINDS.iter().find_map(|kind| line.record_of_kind(kind)));
             }
         }
     }
@@ -125,7 +125,7 @@ impl Journal {
                 latest,
                 uptime: None,
                 corrections,
-                unclean_starts: Vec::new(),
+                incidents: Vec::new(),
             }),
             saving: Mutex::default(),
             changed: watch::Sender::default(),
@@ -153,9 +153,9 @@ impl Journal {
         date
     }
 
-    /// Returns the starts after a power cut or a crash that have been added since the last call.
-    pub fn take_unclean_starts(&self) -> Vec<Record> {
-        std::mem::take(&mut self.contents.lock().unclean_starts)
+    /// Returns the failovers, and the starts after a power cut or a crash, that have been added since the last call.
+    pub fn take_incidents(&self) -> Vec<Record> {
+        std::mem::take(&mut self.contents.lock().incidents)
     }
 
     /// Adds a record without waiting for the disk.

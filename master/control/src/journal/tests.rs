@@ -179,7 +179,7 @@ async fn entries_from_before_a_step_of_the_clock_get_the_right_date_on_every_mas
         journal.record(exit("/after", "t"));
         let other = open(&directories[1], "b");
         exchange(&journal, &other);
-        assert_eq!(other.take_unclean_starts(), [start]);
+        assert_eq!(other.take_incidents(), [start]);
         for journal in [journal, other, open(&directories[0], "a")] {
             let dates = Vec::from_iter(entries(&journal).iter().map(|entry| entry.date));
             assert_eq!(

@@ -66,7 +66,7 @@ impl Notifier {
                 alerts().await.map(|active| tracker.update(journal, active, Instant::now()));
             if changes.is_none() {
                 (tracker, outbox) = <_>::default();
-                let _sent_by_the_leader = journal.take_unclean_starts();
+                let _sent_by_the_leader = journal.take_incidents();
             }
             match webhook.as_ref().zip(changes) {
                 Some((webhook, changes)) => outbox.deliver(self, webhook, changes).await,

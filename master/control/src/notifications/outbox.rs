@@ -1,6 +1,6 @@
 //! The notices that a webhook has yet to receive.
 
-use super::tracker::{AlertChanges, key_of};
+use super::tracker::{AlertChanges, UNCLEAN_START, key_of};
 use super::{Notifier, Webhook};
 use bramble_core::alerts::AlertKind;
 use bramble_protocol::journal::AlertKey;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Alertmanager resolves an alert that is not repeated within five minutes.
 const ALERTMANAGER_INTERVAL: Duration = Duration::from_secs(60);
-/// The number of recoveries, and of restarts, that wait for an unreachable webhook.
+/// The number of recoveries, and of incidents, that wait for an unreachable webhook.
 const BACKLOG_MAX: usize = 200;
 
 #[derive(Default)]
@@ -22,14 +22,14 @@ pub(super) struct Outbox {
     /// When each firing alert was last sent.
     sent_at: BTreeMap<AlertKey, Instant>,
     recoveries: Vec<AlertView>,
-    restarts: Vec<AlertView>,
+    incidents: Vec<AlertView>,
     retry_at: Option<Instant>,
 }
 
 impl Outbox {
     /// Sends at most one request. The remaining notices follow in the next calls.
     pub async fn deliver(&mut self, notifier: &Notifier, webhook: &Webhook, changes: AlertChanges) {
-        let AlertChanges { mut firing, mut ended, restarts } = changes;
+        let AlertChanges { mut firing, mut ended, incidents } = changes;
         let now = Instant::now();
         firing.retain(|alert| alert.kind != AlertKind::WebhookFailed);
         // A receiver of the generic format takes each request for a new problem.
@@ -39,9 +39,10 @@ impl Outbox {
         });
         self.recoveries.extend(ended);
         self.recoveries.truncate(BACKLOG_MAX);
-        self.restarts
-            .extend(restarts.into_iter().filter(|_| webhook.format != WebhookFormat::Generic));
-        self.restarts.truncate(BACKLOG_MAX);
+        self.incidents.extend(incidents.into_iter().filter(|incident| {
+            incident.kind != UNCLEAN_START || webhook.format != WebhookFormat::Generic
+        }));
+        self.incidents.truncate(BACKLOG_MAX);
         let keys = firing.iter().map(key_of);
         self.sent_at = keys.filter_map(|key| self.sent_at.remove_entry(&key)).collect();
         let is_outdated = |at: &Instant| {
@@ -55,9 +56,9 @@ impl Outbox {
         if !self.recoveries.is_empty() {
             let count = self.post(notifier, webhook, &self.recoveries.clone(), true).await;
             self.recoveries.drain(..count);
-        } else if !self.restarts.is_empty() {
-            let count = self.post(notifier, webhook, &self.restarts.clone(), false).await;
-            self.restarts.drain(..count);
+        } else if !self.incidents.is_empty() {
+            let count = self.post(notifier, webhook, &self.incidents.clone(), false).await;
+            self.incidents.drain(..count);
         } else if !firing.is_empty() {
             let views = Vec::from_iter(firing.iter().cloned().map(AlertView::from));
             let count = self.post(notifier, webhook, &views, false).await;

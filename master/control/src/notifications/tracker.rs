@@ -16,6 +16,7 @@ const ALERT_DELAY: Timer = Timer::new("webhook-delay", Duration::from_secs(20));
 const LONG_ALERT_DELAY: Duration = Duration::from_secs(5 * 60);
 /// A new leader takes up to this long to find the problems that its predecessor has reported.
 const REDISCOVERY: Duration = Duration::from_secs(90);
+pub(super) const UNCLEAN_START: &str = "unclean-start";
 const ABSENCES: [AlertKind; 2] = [AlertKind::NodeDisconnected, AlertKind::NodeUnreachable];
 
 #[derive(Default)]
@@ -31,8 +32,8 @@ pub struct AlertChanges {
     /// All alerts that have been active for their delay.
     pub firing: Vec<Alert>,
     pub ended: Vec<AlertView>,
-    /// Outages that are already over, and that no master may have been there to report.
-    pub restarts: Vec<AlertView>,
+    /// Failovers, and outages that are already over and that no master may have been there to report.
+    pub incidents: Vec<AlertView>,
 }
 
 pub fn delay(kind: AlertKind) -> Duration {
@@ -59,9 +60,7 @@ impl AlertTracker {
         let mut open = journal.open_alerts();
         let mut changes = AlertChanges::default();
         if !hides_others {
-            changes
-                .restarts
-                .extend(journal.take_unclean_starts().into_iter().filter_map(restart_notice));
+            changes.incidents.extend(journal.take_incidents().into_iter().filter_map(notice));
         }
         for alert in active {
             let key = key_of(&alert);
@@ -102,15 +101,28 @@ impl AlertTracker {
     }
 }
 
-fn restart_notice(record: Record) -> Option<AlertView> {
-    let Activity::NodeStarted(start) = record.activity else { return None };
-    let what = match start.cause {
-        StartCause::PowerLoss => "node has booted after a power cut or a system crash",
-        _ => "bramble has restarted after an unexpected exit",
+fn notice(record: Record) -> Option<AlertView> {
+    let node = record.node?;
+    let (kind, subject, what, remedy) = match record.activity {
+        Activity::NodeStarted(start) => {
+            let what = match start.cause {
+                StartCause::PowerLoss => "node has booted after a power cut or a system crash",
+                _ => "bramble has restarted after an unexpected exit",
+            };
+            (UNCLEAN_START, node.clone(), what.into(), format!("bramble events --node {node}"))
+        }
+        Activity::VolumeFailedOver { volume } => (
+            "volume-failed-over",
+            volume,
+            format!(
+                "it has failed over to {node}. Writes since the last replication may be missing"
+            ),
+            "check its apps. If the previous owner returns, its data becomes a `diverged` snapshot"
+                .into(),
+        ),
+        _ => return None,
     };
-    let subject = record.node?;
-    let remedy = format!("bramble events --node {subject}");
-    Some(AlertView { kind: "unclean-start".into(), subject, what: what.into(), remedy })
+    Some(AlertView { kind: kind.into(), subject, what, remedy })
 }
 
 fn raise(journal: &Journal, alert: &Alert) -> Record {
@@ -161,4 +173,18 @@ fn an_alert_begins_after_its_delay_and_ends_once_also_under_a_new_leader() {
         assert_eq!((changes.firing.len(), changes.ended.len()), (firing, ended), "{seconds}");
     }
     assert_eq!(journal.query(&<_>::default(), None, 99).len(), 4);
+}
+
+#[test]
+fn a_failover_is_reported_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let clock = crate::store::Store::new(<_>::default()).clock().clone();
+    let journal = Journal::open(directory.path(), &bramble_core::model::NodeId::new("a"), clock);
+    let mut tracker = AlertTracker::default();
+    let activity = Activity::VolumeFailedOver { volume: "shop_db".into() };
+    journal.record(Record::of(&AppId::new("/shop"), activity).on("pi-2"));
+    let mut notices = || tracker.update(&journal, Vec::new(), Instant::now()).incidents;
+    let [notice] = &notices()[..] else { panic!("expected one notice") };
+    assert!(notice.subject == "shop_db" && notice.what.contains("pi-2"), "{notice:?}");
+    assert!(notices().is_empty());
 }

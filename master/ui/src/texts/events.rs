@@ -40,6 +40,7 @@ texts! {
     event_stopped: "stopped bramble.", "bramble을 중지했습니다.", "已停止 bramble。", "が bramble を停止しました。";
     event_timed_out: "did not become healthy in time and was rolled back.", "제한 시간 안에 정상이 되지 않아 롤백되었습니다.", "未能按时达到健康状态，已回滚。", "が時間内に正常にならず、ロールバックされました。";
     event_undrained: "accepts tasks again.", "다시 태스크를 받습니다.", "已恢复调度。", "へのスケジュールを再開しました。";
+    event_failed_over(node): "failed over to {node}. Writes since the last replication may be missing.", "{node}(으)로 페일오버되었습니다. 마지막 복제 이후의 쓰기는 누락되었을 수 있습니다.", "已故障转移到 {node}。上次复制之后的写入可能已丢失。", "が {node} にフェイルオーバーしました。最後のレプリケーション以降の書き込みは失われた可能性があります。";
     event_unhealthy(node): "failed its health check on {node}.", "{node}에서 헬스 체크에 실패했습니다.", "在 {node} 上未通过健康检查。", "が {node} でヘルスチェックに失敗しました。";
     events_hint: "Changes, failures, alerts and logins, newest first", "변경, 실패, 경고, 로그인(최신순)", "变更、故障、告警和登录，最新的在前", "変更、障害、アラート、ログイン (新しい順)";
     local_user: "local user", "로컬 사용자", "本地用户", "ローカルユーザー";
