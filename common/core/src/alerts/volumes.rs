@@ -172,7 +172,7 @@ fn reversion(state: &State, id: &VolumeId, name: &str, host: &str) -> Alert {
         "continue with the newer copy: `bramble volume failover {name}`. To use the data on {host} instead, add --node {host}"
     );
     let users = state.volume_group([id]).1;
-    if let Some(pinned) = users.iter().find(|user| user.app.pinned_node() == Some(host)) {
+    if let Some(pinned) = users.iter().find(|user| user.app.is_confined_to(host)) {
         let app = &pinned.app.id;
         remedy += &format!(". {app} is pinned, so then run `bramble volume move {name} {host}`");
     }

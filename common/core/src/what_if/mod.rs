@@ -182,7 +182,7 @@ impl Judge<'_> {
     fn obstacle(&self, app: &App, instance: &Instance) -> Risk {
         let Facts { state, reports, voters, .. } = self.facts;
         // Replicating its volumes would not let it move.
-        if app.pinned_node() == Some(&state.agent_name(self.lost)) {
+        if app.is_confined_to(&state.agent_name(self.lost)) {
             return Risk::Pinned;
         }
         let volumes = mounted(instance).filter_map(|id| self.after.state.volumes.get_key_value(id));

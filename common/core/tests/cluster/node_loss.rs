@@ -214,9 +214,14 @@ fn the_paths_of_a_successor_with_the_same_name_are_not_lost() {
 
 #[test]
 fn a_replica_is_no_remedy_for_a_pinned_app() {
-    let db = App { constraints: vec![pin_to_a()], ..resident("/db", 1, 8) };
-    let predicted = loss(&deployed(&["a", "b", "c"], [db]), "a", &Holdings::default());
-    assert_eq!(predicted.apps[&AppId::new("/db")].risk, Some(Risk::Pinned));
+    for operator in [Operator::Is, Operator::Cluster, Operator::Like] {
+        let db = App {
+            constraints: vec![Constraint { operator, ..pin_to_a() }],
+            ..resident("/db", 1, 8)
+        };
+        let predicted = loss(&deployed(&["a", "b", "c"], [db]), "a", &Holdings::default());
+        assert_eq!(predicted.apps[&AppId::new("/db")].risk, Some(Risk::Pinned), "{operator:?}");
+    }
 }
 
 #[test]

@@ -272,6 +272,19 @@ impl App {
         pins.next()?.value.as_deref()
     }
 
+    /// Returns whether a constraint allows only this node. Compose's `node.hostname == NAME` uses `LIKE`.
+    pub fn is_confined_to(&self, node: &str) -> bool {
+        let mut rules = self
+            .constraints
+            .iter()
+            .filter(|rule| matches!(rule.field.as_str(), "hostname" | "@hostname"));
+        rules.any(|rule| match (rule.operator, rule.value.as_deref()) {
+            (Operator::Is | Operator::Cluster, Some(name)) => name == node,
+            (Operator::Like, Some(pattern)) => pattern.replace("\\.", ".") == node,
+            _ => false,
+        })
+    }
+
     pub fn mounts_docker_socket(&self) -> bool {
         self.container.iter().flat_map(|container| &container.volumes).any(Volume::is_docker_socket)
     }
