@@ -25,6 +25,19 @@ pub fn keep_persistent_volumes(earlier: &mut Value, deployed: &Value) {
     }
 }
 
+/// Pins an earlier definition where the app is pinned now, if its own node has left the cluster.
+pub fn follow_replaced_node(earlier: &mut Value, deployed: &Value, exists: impl Fn(&str) -> bool) {
+    let gone = DeployedApp(earlier).pinned_node().filter(|node| !exists(&node.replace('\\', "")));
+    let Some((gone, current)) = gone.map(String::from).zip(DeployedApp(deployed).pinned_node())
+    else {
+        return;
+    };
+    let rules = earlier["constraints"].as_array_mut().into_iter().flatten();
+    rules
+        .filter(|rule| rule[0] == "hostname" && rule[2] == *gone)
+        .for_each(|rule| rule[2] = current.into());
+}
+
 /// Returns whether a later build has replaced an earlier definition's image under the same name.
 pub fn was_rebuilt(earlier: &Value, latest: &Value) -> bool {
     let [earlier, latest] = [earlier, latest].map(DeployedApp);

@@ -7,7 +7,9 @@ use thiserror::Error;
 /// Why a backup cannot copy one item.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ItemError {
-    #[error("no agent is named {0}. Run `bramble node replace {0} NEW`, or leave the path out")]
+    #[error(
+        "no agent is named {0}. If it was replaced, name its successor. Otherwise, run `bramble node replace {0} NEW`, or leave the path out"
+    )]
     UnknownNode(String),
     #[error("{0} is unreachable. Start or replace that node")]
     Unreachable(String),

@@ -110,6 +110,22 @@ async fn only_the_projects_operators_see_its_source() {
 }
 
 #[tokio::test]
+async fn a_rollback_does_not_return_to_a_node_that_is_gone() {
+    let node = node().await;
+    let existing = node.store.read(|state| state.agents.values().next().unwrap().name.clone());
+    for host in ["gone", &existing] {
+        let file = format!(
+            "{FILE}    deploy: {{placement: {{constraints: [node.hostname == {host}]}}}}\n"
+        );
+        assert_eq!(submit(&node, &draft(&node, &file, host).await).await.status, 200);
+    }
+    let response = node.request("POST", "/v1/bramble/projects/shop/rollback?force=true", "").await;
+    assert_eq!((response.status, mode(&node).await), (200, json!("gone")), "{response:?}");
+    let app = node.get("/v2/apps/shop/web").await.json();
+    assert_eq!(app["app"]["constraints"], json!([["hostname", "LIKE", existing]]));
+}
+
+#[tokio::test]
 async fn a_rollback_is_refused_if_its_image_was_rebuilt() {
     let node = node().await;
     let file = format!("{FILE}    labels: {{com.docker.compose.image: $MODE}}\n");

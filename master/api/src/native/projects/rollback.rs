@@ -6,7 +6,7 @@ use super::{group_of, name_of};
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::transport::reply::{self, Reply};
-use bramble_compose::{keep_persistent_volumes, was_rebuilt, writes_data_of};
+use bramble_compose::{follow_replaced_node, keep_persistent_volumes, was_rebuilt, writes_data_of};
 use bramble_core::command::{ProjectRejection, Rejection};
 use bramble_core::model::{
     AppId, GroupId, ProjectRecord, ProjectSpec, Revision, RevisionCause, State,
@@ -32,7 +32,8 @@ pub(crate) async fn roll_back(
     let target = op.revision.map_or(record.rollback_target(), |number| record.revision(number));
     let Some((target, contents)) = target.zip(Contents::load(call, group, target)?) else {
         return Err(ApiError::Project(format!(
-            "there is no such revision to roll back to. See `bramble compose -p {} history`",
+            "there is no such revision to roll back to. See `bramble compose -p {} history`. For a version from before the \
+             first revision, run `bramble app rollback APP`",
             name_of(group)
         )));
     };
@@ -118,7 +119,9 @@ fn request(
             app["instances"] = (*count).into();
         }
         if let Some(deployed) = state.apps.get(id) {
-            keep_persistent_volumes(app, &json!(canonical(&deployed.app)));
+            let deployed = json!(canonical(&deployed.app));
+            keep_persistent_volumes(app, &deployed);
+            follow_replaced_node(app, &deployed, |name| state.agent_named(name).is_some());
         }
         // The service's host may have changed since, by a move or a restore.
         let earlier = contents.spec.services.get_mut(id).and_then(|service| service.pin.as_mut());
