@@ -62,11 +62,11 @@ pub(super) fn find(
                 None => obstacle?,
             };
             let needs = if by_dns {
-                "the DNS provider's credentials or job".into()
+                "the DNS provider's credentials or job. If the ACME server did not find the record, raise acme-dns-delay".into()
             } else {
                 format!("that the ACME server reaches port 80 of {host}")
             };
-            let remedy = format!("check the acme settings, and {needs}. To retry now, run `bramble secret rm {ACME_ORDERS}`");
+            let remedy = format!("check the acme settings, and {needs}. A rate limit ends by itself. To retry now after any other failure, run `bramble secret rm {ACME_ORDERS}`");
             problem(what, remedy)
         }),
         Orders::Off if served.origin == Origin::Acme => {

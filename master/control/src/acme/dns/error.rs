@@ -36,10 +36,10 @@ pub(in crate::acme) enum DnsError {
     #[error("the leader's resolver knows no name servers for {0}; list them in acme-dns-servers")]
     NoNameServers(String),
     #[error(
-        "{server} still lacks the TXT record {name} after {seconds} s; raise acme-dns-timeout if it is slow"
+        "{server} still lacks the TXT record {name} after {seconds} s; raise acme-dns-timeout if it is slow, or acme-dns-delay if it is a cache"
     )]
     NotPropagated { server: String, name: String, seconds: u64 },
-    #[error("{0}; name the servers to check in acme-dns-servers")]
+    #[error("{0}; check the servers in acme-dns-servers")]
     Unchecked(Box<DnsError>),
 
     #[error("{server} has no zone for {name}")]
