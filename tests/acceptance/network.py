@@ -52,6 +52,9 @@ def run(work):
         check_tunnels(url)
         check_isolation(client, url)
         assert "WireGuard in the kernel" in nodes["n1"].ssh("bramble check-kernel")
+        # If the kernel rejects a change over netlink, nft replaces the table, and only the log says so.
+        log = nodes["n1"].ssh("bramble os log n1")
+        assert "task status changed" in log and "failed to update an nftables table" not in log, log
         workload.check_doctor(client)
 
         lan.ntp_enabled = False
