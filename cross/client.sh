@@ -25,7 +25,8 @@ macos-aarch64 | macos-x86_64)
     triple=${platform#macos-}-apple-darwin suffix='' builder=cargo-zigbuild
     zig=$(directory_of_target)/client-toolchains/zig
     [[ -x $zig/bin/cargo-zigbuild ]] ||
-        python3 -m pip install --quiet --target "$zig" 'ziglang==0.17.*' 'cargo-zigbuild==0.24.*' >&2 ||
+        PIP_ROOT_USER_ACTION=ignore python3 -m pip install --quiet --target "$zig" \
+            'ziglang==0.17.*' 'cargo-zigbuild==0.24.*' >&2 ||
         missing "ziglang and cargo-zigbuild from PyPI"
     export PATH=$zig/bin:$PATH PYTHONPATH=$zig
     # chrono links CoreFoundation to find the local time zone, which the client never asks for. This stub
@@ -36,6 +37,9 @@ macos-aarch64 | macos-x86_64)
         'install-name: /System/Library/Frameworks/CoreFoundation.framework/Versions/A/CoreFoundation' '...' \
         > "$frameworks/CoreFoundation.framework/CoreFoundation.tbd"
     link_options=(-C "link-arg=-F$frameworks")
+    # rustc warns unless xcrun names an SDK. zig brings its own libraries, so a directory without any will do.
+    printf '#!/bin/sh\necho %q\n' "$frameworks" > "$zig/bin/xcrun"
+    chmod +x "$zig/bin/xcrun"
     ;;
 windows-x86_64)
     triple=x86_64-pc-windows-gnu suffix=.exe builder=cargo
