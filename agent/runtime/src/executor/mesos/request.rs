@@ -2,8 +2,8 @@
 
 use bramble_core::text::{self, NotText};
 use bramble_protocol::json::{self, NotJson};
-use bramble_protocol::mesos::WireError;
 use bramble_protocol::mesos::encoding::Api;
+use bramble_protocol::mesos::{Invalid, WireError};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Body;
@@ -30,6 +30,8 @@ pub(super) enum RequestError {
     NotText(#[from] NotText),
     #[error(transparent)]
     NotJson(#[from] NotJson),
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
 }
 
 pub(super) struct Reader(Semaphore);

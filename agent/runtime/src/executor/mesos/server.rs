@@ -1,6 +1,6 @@
 //! Serves an executor's calls, and moves its events and updates between it and the leader.
 
-use super::request::Reader;
+use super::request::{Reader, RequestError};
 use super::{Journal, Leader, Session};
 use crate::runtime::cgroup::Hierarchies;
 use bramble_core::model::ExecutorUpdate;
@@ -173,12 +173,11 @@ impl Server {
     async fn call(
         &self,
         request: Request<impl Body<Data = Bytes, Error: std::error::Error + Send + Sync + 'static>>,
-    ) -> Result<Reply, String> {
+    ) -> Result<Reply, RequestError> {
         let (head, body) = request.into_parts();
-        let read = self.reader.read(body, is_protobuf(head.headers.get(CONTENT_TYPE))).await;
-        let (body, _share) = read.map_err(|error| error.to_string())?;
-        let (framework_id, executor_id, call) =
-            call::executor(&body).map_err(|error| error.to_string())?;
+        let is_protobuf = is_protobuf(head.headers.get(CONTENT_TYPE));
+        let (body, _share) = self.reader.read(body, is_protobuf).await?;
+        let (framework_id, executor_id, call) = call::executor(&body)?;
         if framework_id.as_str() != self.leader.framework_id
             || executor_id != self.leader.executor_id
         {
