@@ -73,9 +73,9 @@ async fn assert_in_every_output(node: &Node, alert: &Alert) {
     let (mut tracker, now) = (AlertTracker::default(), Instant::now());
     let (active, journal) =
         (node.api.alerts_to_report().await.unwrap(), &node.api.master().unwrap().journal);
-    tracker.update(journal, active.clone(), now);
+    tracker.update(journal, active.clone(), |_| None, now);
     assert!(
-        tracker.update(journal, active, now + delay(alert.kind)).firing.contains(alert),
+        tracker.update(journal, active, |_| None, now + delay(alert.kind)).firing.contains(alert),
         "webhook: {kind}"
     );
     assert!(

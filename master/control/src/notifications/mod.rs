@@ -11,6 +11,7 @@ pub use tracker::{AlertTracker, delay};
 use crate::journal::Journal;
 use crate::leader::Leader;
 use bramble_core::alerts::{Alert, AlertKind, AlertSubject};
+use bramble_core::model::AppId;
 use bramble_protocol::native::AlertView;
 use bramble_protocol::settings::{HEARTBEAT_URL, Setting, WEBHOOK, WEBHOOK_FORMAT, WebhookFormat};
 use format::Notice;
@@ -58,12 +59,18 @@ impl Notifier {
     ) {
         let (mut tracker, mut outbox) = (AlertTracker::default(), Outbox::default());
         let mut webhook = self.webhook();
+        let scope_of = |name: &str| {
+            self.0
+                .store
+                .read(|state| state.volume_named(name).map(|(_, volume)| AppId::new(&volume.scope)))
+        };
         loop {
             if std::mem::replace(&mut webhook, self.webhook()) != webhook {
                 outbox = Outbox::default();
             }
-            let changes =
-                alerts().await.map(|active| tracker.update(journal, active, Instant::now()));
+            let changes = alerts()
+                .await
+                .map(|active| tracker.update(journal, active, scope_of, Instant::now()));
             if changes.is_none() {
                 (tracker, outbox) = <_>::default();
                 let _sent_by_the_leader = journal.take_incidents();

@@ -49,7 +49,14 @@ pub(super) fn key_of(alert: &Alert) -> AlertKey {
 }
 
 impl AlertTracker {
-    pub fn update(&mut self, journal: &Journal, active: Vec<Alert>, now: Instant) -> AlertChanges {
+    /// `scope_of` returns the app or group of the volume with a given name.
+    pub fn update(
+        &mut self,
+        journal: &Journal,
+        active: Vec<Alert>,
+        scope_of: impl Fn(&str) -> Option<AppId>,
+        now: Instant,
+    ) -> AlertChanges {
         let previous = std::mem::take(&mut self.active_since);
         let ends_at = std::mem::take(&mut self.ends_at);
         let hides_others = active
@@ -67,7 +74,7 @@ impl AlertTracker {
             let since = previous.get(&key).copied().unwrap_or(now);
             self.active_since.insert(key.clone(), since);
             if now - since >= delay(alert.kind) {
-                open.entry(key).or_insert_with(|| raise(journal, &alert));
+                open.entry(key).or_insert_with(|| raise(journal, &alert, &scope_of));
                 changes.firing.push(alert);
             }
         }
@@ -125,17 +132,17 @@ fn notice(record: Record) -> Option<AlertView> {
     Some(AlertView { kind: kind.into(), subject, what, remedy })
 }
 
-fn raise(journal: &Journal, alert: &Alert) -> Record {
+fn raise(journal: &Journal, alert: &Alert, scope_of: impl Fn(&str) -> Option<AppId>) -> Record {
+    let root = || AppId::new("/");
     let activity = Activity::AlertRaised { key: key_of(alert), what: alert.what.clone() };
     let record = match &alert.subject {
         AlertSubject::Cluster => Record::new(activity),
         AlertSubject::Node { name, .. } => Record::new(activity).on(name),
         AlertSubject::App(id) => Record::of(id, activity),
         AlertSubject::Job(name) => Record::of(&name.path(), activity),
+        AlertSubject::Volume(name) => Record::of(&scope_of(name).unwrap_or_else(root), activity),
         // Several groups may share these.
-        AlertSubject::Volume(_) | AlertSubject::Image(_) | AlertSubject::Host(_) => {
-            Record::of(&AppId::new("/"), activity)
-        }
+        AlertSubject::Image(_) | AlertSubject::Host(_) => Record::of(&root(), activity),
     };
     journal.record(record.clone());
     record
@@ -144,9 +151,7 @@ fn raise(journal: &Journal, alert: &Alert) -> Record {
 #[test]
 fn an_alert_begins_after_its_delay_and_ends_once_also_under_a_new_leader() {
     use AlertKind::{DiskFull, JobFailed, NoQuorum, NodeDisconnected};
-    let directory = tempfile::tempdir().unwrap();
-    let clock = crate::store::Store::new(<_>::default()).clock().clone();
-    let journal = Journal::open(directory.path(), &bramble_core::model::NodeId::new("a"), clock);
+    let (_directory, journal) = empty_journal();
     let (mut trackers, start) = (<[AlertTracker; 2]>::default(), Instant::now());
     for (leader, seconds, kinds, firing, ended) in [
         (0, 0, &[DiskFull, JobFailed][..], 1, 0),
@@ -168,6 +173,7 @@ fn an_alert_begins_after_its_delay_and_ends_once_also_under_a_new_leader() {
         let changes = trackers[leader].update(
             &journal,
             active.collect(),
+            |_| None,
             start + Duration::from_secs(seconds),
         );
         assert_eq!((changes.firing.len(), changes.ended.len()), (firing, ended), "{seconds}");
@@ -177,14 +183,39 @@ fn an_alert_begins_after_its_delay_and_ends_once_also_under_a_new_leader() {
 
 #[test]
 fn a_failover_is_reported_once() {
-    let directory = tempfile::tempdir().unwrap();
-    let clock = crate::store::Store::new(<_>::default()).clock().clone();
-    let journal = Journal::open(directory.path(), &bramble_core::model::NodeId::new("a"), clock);
+    let (_directory, journal) = empty_journal();
     let mut tracker = AlertTracker::default();
     let activity = Activity::VolumeFailedOver { volume: "shop_db".into() };
     journal.record(Record::of(&AppId::new("/shop"), activity).on("pi-2"));
-    let mut notices = || tracker.update(&journal, Vec::new(), Instant::now()).incidents;
+    let mut notices = || tracker.update(&journal, Vec::new(), |_| None, Instant::now()).incidents;
     let [notice] = &notices()[..] else { panic!("expected one notice") };
     assert!(notice.subject == "shop_db" && notice.what.contains("pi-2"), "{notice:?}");
     assert!(notices().is_empty());
+}
+
+#[test]
+fn the_alert_of_a_volume_is_among_the_events_of_its_group() {
+    use bramble_protocol::journal::JournalFilter;
+    let (_directory, journal) = empty_journal();
+    let kind = AlertKind::VolumeDegraded;
+    let alerts =
+        ["shop_db", "wiki_db"].map(|name| AlertSubject::Volume(name.into()).alert(kind, "", ""));
+    let scope_of = |name: &str| Some(AppId::new(format!("/{}", name.strip_suffix("_db")?)));
+    let (mut tracker, start) = (AlertTracker::default(), Instant::now());
+    for now in [start, start + delay(kind)] {
+        tracker.update(&journal, alerts.to_vec(), scope_of, now);
+    }
+    let filter = JournalFilter { app: Some("shop".into()), ..<_>::default() };
+    let [entry] = &journal.query(&filter, None, 99)[..] else { panic!("expected one entry") };
+    assert!(
+        matches!(&entry.record.activity, Activity::AlertRaised { key, .. } if key.subject == "shop_db")
+    );
+}
+
+#[cfg(test)]
+fn empty_journal() -> (tempfile::TempDir, Journal) {
+    let directory = tempfile::tempdir().unwrap();
+    let clock = crate::store::Store::new(<_>::default()).clock().clone();
+    let journal = Journal::open(directory.path(), &bramble_core::model::NodeId::new("a"), clock);
+    (directory, journal)
 }
