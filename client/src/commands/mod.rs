@@ -232,10 +232,7 @@ pub async fn run(global: &GlobalArgs, command: ClientCommand) -> Result<u8> {
     if let Some(name) = maybe_job {
         error = workloads::not_found_hints::with_job_hint(&client, &name, error).await;
     }
-    if has_local_fallback {
-        error = workloads::stale::with_hint(&client, error).await;
-    }
-    Err(error)
+    Err(workloads::stale::with_hint(&client, error, has_local_fallback).await)
 }
 
 async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) -> Result<u8> {

@@ -167,6 +167,10 @@ fn a_disconnected_agent_reports_its_local_tasks() {
         );
     }
 
+    let refused = cluster.command(&["run", "-d", "app"]).output().expect("the command runs");
+    let stderr = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.status.code() == Some(1) && stderr.contains("`bramble doctor`"), "{refused:?}");
+
     cluster.master.up();
     eventually("a non-stale response", || {
         let response = cluster.agent_node.api("GET", "/v2/tasks", None);

@@ -270,7 +270,7 @@ async fn serve_without_leader(
     let why = match (rejection, api.has_cluster_state()) {
         (Some(rejection), _) => rejection.message(),
         (None, false) => "no master is reachable: showing only this node's tasks".into(),
-        (None, true) => "no leader: recent changes may be missing".into(),
+        (None, true) => "no leader: showing this master's copy of the state".into(),
     };
     if let Ok(warning) = HeaderValue::from_str(&format!("110 - \"{why}\"")) {
         headers.insert(WARNING, warning);

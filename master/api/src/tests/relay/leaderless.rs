@@ -21,7 +21,10 @@ async fn reads_are_marked_stale_and_writes_are_refused_with_the_reason() {
         let list = node.get("/v2/apps").await;
         assert_eq!((list.status, &list.json()["apps"][0]["id"]), (200, &"/a".into()));
         assert_eq!(list.header("x-bramble-stale"), "true");
-        assert_eq!(list.header("warning"), "110 - \"no leader: recent changes may be missing\"");
+        assert_eq!(
+            list.header("warning"),
+            "110 - \"no leader: showing this master's copy of the state\""
+        );
         assert_eq!(list.header("x-marathon-leader"), "");
     }
     assert!(started_at.elapsed() < LEADER_TIMEOUT * 25, "only the first reads wait");
