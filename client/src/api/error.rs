@@ -115,7 +115,7 @@ impl ClientError {
         }
         if message == NO_ROUTE {
             message.push_str(
-                ". The node or the leader may be older than this client: see `bramble node ls`",
+                ". The node or the leader may be too old for this command: compare `bramble node ls` with `bramble version`, and upgrade the masters first",
             );
         }
         if message.is_empty() {

@@ -105,6 +105,10 @@ pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
         ]);
     }
     table.sorted().print()?;
+    let mut agents = nodes.iter().filter(|node| !node.is_stale).flat_map(|node| &node.agent);
+    if agents.any(|agent| agent.connected && agent.version.is_none()) {
+        note!("note: a connected node has no VERSION while it or the leader is older than 0.4.0");
+    }
     for node in &nodes {
         for failure in node.failures() {
             note!("{}: {}\n  {}", node.name, failure.describe(), failure.remedy());
