@@ -135,8 +135,9 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<
     if !global.json {
         for Task { host, ports, .. } in client.app(id).await?.parse()?.app.unwrap_or_default().tasks
         {
-            let ports: Vec<String> = ports.iter().map(|port| format!("{host}:{port}")).collect();
-            print(&format!("{id} is running on {host} {}\n", ports.join(" ")))?;
+            let addresses = Vec::from_iter(ports.iter().map(|port| format!("{host}:{port}")));
+            let location = if addresses.is_empty() { host } else { addresses.join(" ") };
+            print(&format!("{id} is running on {location}\n"))?;
         }
     }
     Ok(code)
