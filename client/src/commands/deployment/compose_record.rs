@@ -163,17 +163,7 @@ fn save(name: &str, mut source: ProjectSource, directory: &Path, force: bool) ->
         written.with_context(|| format!("failed to write {}", path.display()))?;
         note!("wrote {}", path.display());
     }
-    let unstored = source.local.paths.iter().flatten().map(|(path, _)| path.as_str());
-    let unstored = Vec::from_iter(
-        unstored.filter(|path| !source.files.contains_key(bramble_compose::source_path(path))),
-    );
-    if !unstored.is_empty() {
-        note!(
-            "warning: the source does not include {}. Before you deploy from this directory, get them with \
-             `bramble compose -p {name} cp SERVICE:PATH .`",
-            unstored.join(", ")
-        );
-    }
+    missing_files(name, &source).iter().for_each(|warning| note!("warning: {warning}"));
     let flags = [
         ("-f", &source.compose_files),
         ("--env-file", &source.env_files),
@@ -187,6 +177,31 @@ fn save(name: &str, mut source: ProjectSource, directory: &Path, force: bool) ->
         shlex::try_join(["-p", name].into_iter().chain(flags))?
     );
     Ok(())
+}
+
+/// Describes the local paths whose content is not part of the source.
+fn missing_files(name: &str, source: &ProjectSource) -> Vec<String> {
+    let paths = source.local.paths.iter().flatten().map(|(path, _)| path.as_str());
+    let unstored =
+        paths.filter(|path| !source.files.contains_key(bramble_compose::source_path(path)));
+    let (mut warnings, mut copied) = (Vec::new(), Vec::new());
+    for path in unstored {
+        match source.local.binding.as_ref().and_then(|binding| binding.paths.get(path)) {
+            Some(absolute) => warnings.push(format!(
+                "{path} is bound to {absolute} on the service's node. A deployment from another directory \
+                 does not use that data"
+            )),
+            None => copied.push(path),
+        }
+    }
+    if !copied.is_empty() {
+        warnings.push(format!(
+            "the source does not include {}. Before you deploy from this directory, get them with \
+             `bramble compose -p {name} cp SERVICE:PATH .`",
+            copied.join(", ")
+        ));
+    }
+    warnings
 }
 
 /// Each step can be repeated, so an interrupted move is completed by running it again.
@@ -255,4 +270,16 @@ async fn move_home(
     groups::apply(client, Action::Restart, apps, false, &WaitArgs::until(Until::Started)).await?;
     note!("the home node of {} is {home}", record.spec.name);
     Ok(())
+}
+
+#[test]
+fn a_bound_path_is_not_to_be_copied() {
+    let source = serde_json::json!({"local": {
+        "paths": {"./data": "directory", "./pw.txt": "file"},
+        "binding": {"node": "pi-1", "paths": {"./data": "/srv/shop/data"}},
+    }});
+    let warnings = missing_files("shop", &serde_json::from_value(source).unwrap());
+    let [bound, copied] = &warnings[..] else { panic!("{warnings:?}") };
+    assert!(bound.starts_with("./data is bound to /srv/shop/data "), "{bound}");
+    assert!(copied.contains("does not include ./pw.txt. "), "{copied}");
 }
