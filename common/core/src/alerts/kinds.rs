@@ -134,7 +134,7 @@ alert_kinds! {
     WebhookFailed: "webhook-failed", Cluster, Short;
     /// The last request to the [heartbeat URL](../guides/monitoring.md#heartbeat) failed.
     HeartbeatFailed: "heartbeat-failed", Cluster, Long;
-    /// An app's tasks exit repeatedly.
+    /// An app's tasks exit repeatedly. The alert ends 5 minutes after the last exit, or with a new configuration.
     AppFails: "app-fails", Workload, Short;
     /// A task fails its health check, or has not passed it within 30 seconds.
     AppUnhealthy: "app-unhealthy", Workload, Long;
