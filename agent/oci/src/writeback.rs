@@ -22,8 +22,9 @@ const PART_BYTES_MIN: u64 = 16 * 1024;
 /// Small files are synced after this many bytes, which an SD card writes in 0.2 seconds.
 const BATCH_BYTES: u64 = 2 * 1024 * 1024;
 const BLOCK_BYTES: u64 = 4096;
-/// `syncfs` also waits for other programs' writes. After a sync that is slower than this, small files
-/// are submitted one by one for [`PAUSE_FACTOR`] times its duration.
+/// `syncfs` also waits for other programs' writes. After two syncs in a row that are slower than this, small
+/// files are submitted one by one for [`PAUSE_FACTOR`] times the last one's duration. A single slow sync may only
+/// have written what was dirty before.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 10;
 
@@ -31,6 +32,7 @@ const PAUSE_FACTOR: u32 = 10;
 #[derive(Default)]
 struct Batch {
     bytes: u64,
+    was_slow: bool,
     paused_until: Option<Instant>,
 }
 
@@ -45,8 +47,9 @@ impl Batch {
         if self.bytes >= BATCH_BYTES {
             sync();
             let took = now() - began;
-            let paused_until = (took > SLOW_SYNC).then(|| now() + took * PAUSE_FACTOR);
-            *self = Batch { bytes: 0, paused_until };
+            let is_slow = took > SLOW_SYNC;
+            let paused_until = (is_slow && self.was_slow).then(|| now() + took * PAUSE_FACTOR);
+            *self = Batch { bytes: 0, was_slow: is_slow, paused_until };
         }
         true
     }
@@ -142,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_takes_one_sync_and_a_slow_sync_pauses_batches() {
+    fn a_batch_takes_one_sync_and_two_slow_syncs_in_a_row_pause_batches() {
         let (mut batch, clock) = (Batch::default(), std::cell::Cell::new(Instant::now()));
         let advance = |time| clock.set(clock.get() + time);
         let mut syncs = 0;
@@ -150,7 +153,9 @@ mod tests {
             assert!(batch.add(100, || clock.get(), || syncs += 1));
         }
         assert_eq!(syncs, 2);
-        assert!(batch.add(BATCH_BYTES, || clock.get(), || advance(SLOW_SYNC * 2)));
+        for took in [SLOW_SYNC * 2, Duration::ZERO, SLOW_SYNC * 2, SLOW_SYNC * 2] {
+            assert!(batch.add(BATCH_BYTES, || clock.get(), || advance(took)));
+        }
         assert!(!batch.add(100, || clock.get(), || ()));
         advance(SLOW_SYNC * 2 * PAUSE_FACTOR);
         assert!(batch.add(100, || clock.get(), || ()));
