@@ -9,11 +9,14 @@ use lzma_rust2::XzReader;
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use std::io::{self, BufRead, BufReader, Cursor, Read};
+use tokio::sync::{Mutex, MutexGuard};
 
 /// Number of bytes read to detect the format.
 const MAGIC_BYTES: u64 = 6;
 /// Maximum zstd window size. Matches the limit of the `zstd` tool without `--long`.
 const ZSTD_WINDOW_BYTES_MAX: u64 = 128 * 1024 * 1024;
+/// A zstd block has up to 128 KiB. A decoder that buffers more blocks than this has a large window.
+const ZSTD_SMALL_WINDOW_BLOCKS: usize = 128;
 /// Memory limit for an xz stream, twice the amount needed to decompress `xz -9` output.
 const XZ_MEMORY_KIB_MAX: u32 = 128 * 1024;
 /// Size of the read buffer for compressed data.
@@ -21,7 +24,11 @@ const BUFFER_BYTES: usize = 128 * 1024;
 
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
-/// Decompresses `reader`, which may be uncompressed, gzip or zstd.
+/// Held by the only layer that may fill a large window. Three of them would exhaust a node with 512 MB.
+static LARGE_WINDOW: Mutex<()> = Mutex::const_new(());
+
+/// Decompresses a layer, which may be uncompressed, gzip or zstd. A read may block until another layer's
+/// reader is dropped.
 ///
 /// # Errors
 /// Other known formats are rejected up front with an `Unsupported` error that names the format.
@@ -65,7 +72,9 @@ fn open<R: Read + Send + 'static>(
         return Ok(Box::new(MultiGzDecoder::new(stream)));
     }
     if magic.starts_with(&ZSTD_MAGIC) || is_skippable(&magic) {
-        return Ok(Box::new(ZstdReader::new(stream)));
+        // An archive must not hold the lock, because the layers inside it may need it.
+        let lock = (extra_formats == ExtraFormats::Refused).then_some(&LARGE_WINDOW);
+        return Ok(Box::new(ZstdReader::new(stream, lock)));
     }
     if extra_formats == ExtraFormats::Allowed && magic.starts_with(b"\xfd7zXZ\0") {
         return Ok(Box::new(XzReader::new_mem_limit(stream, true, XZ_MEMORY_KIB_MAX)));
@@ -91,13 +100,17 @@ struct ZstdReader<S> {
     source: S,
     decoder: FrameDecoder,
     in_frame: bool,
+    /// The lock that a large window needs, until it is taken.
+    lock: Option<&'static Mutex<()>>,
+    /// Dropped after the decoder has freed its window.
+    guard: Option<MutexGuard<'static, ()>>,
 }
 
 impl<S: BufRead> ZstdReader<S> {
-    fn new(source: S) -> Self {
+    fn new(source: S, lock: Option<&'static Mutex<()>>) -> Self {
         let mut decoder = FrameDecoder::new();
         decoder.set_max_window_size(ZSTD_WINDOW_BYTES_MAX);
-        ZstdReader { source, decoder, in_frame: false }
+        ZstdReader { source, decoder, in_frame: false, lock, guard: None }
     }
 
     /// Advances to the next data frame. Returns `false` at the end of the stream.
@@ -131,7 +144,14 @@ impl<S: BufRead> Read for ZstdReader<S> {
                 }
                 self.in_frame = true;
             }
+            let mut blocks = 0;
             while self.decoder.can_collect() == 0 && !self.decoder.is_finished() {
+                if blocks == ZSTD_SMALL_WINDOW_BLOCKS
+                    && let Some(lock) = self.lock.take()
+                {
+                    self.guard = Some(lock.blocking_lock());
+                }
+                blocks += 1;
                 self.decoder
                     .decode_blocks(&mut self.source, BlockDecodingStrategy::UptoBlocks(1))
                     .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
@@ -180,6 +200,26 @@ mod tests {
             assert!(read_all(compressed).unwrap() == data, "case {number}");
         }
         assert_eq!(read_all(Vec::new()).unwrap(), b"");
+    }
+
+    #[test]
+    fn only_one_layer_at_a_time_fills_a_large_zstd_window() {
+        // A frame with a window of 2^`exponent` KiB, and 200 run-length blocks of 128 KiB.
+        let frame = |exponent: u8| {
+            let blocks = (1..=200).flat_map(|number| [2 | u8::from(number == 200), 0, 0x10, 7]);
+            Cursor::new(Vec::from_iter(
+                ZSTD_MAGIC.into_iter().chain([0, exponent << 3]).chain(blocks),
+            ))
+        };
+        for (reader, is_exclusive) in [
+            (decompressed(frame(13)), false),
+            (decompressed(frame(17)), true),
+            (decompressed_any(frame(17)), false),
+        ] {
+            let mut reader = reader.unwrap();
+            assert_eq!(io::copy(&mut reader, &mut io::sink()).unwrap(), 200 << 17);
+            assert_eq!(LARGE_WINDOW.try_lock().is_err(), is_exclusive);
+        }
     }
 
     #[test]
