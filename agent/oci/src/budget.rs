@@ -64,7 +64,16 @@ impl Budget {
                 remaining.checked_sub(bytes)
             })
             .map(drop)
-            .map_err(|_| BudgetError { limit_bytes: self.limit, dir: self.dir.clone() })
+            .map_err(|_| self.exceeded())
+    }
+
+    /// Checks that these bytes would still fit, without deducting them.
+    pub(crate) fn check(&self, bytes: u64) -> Result<(), BudgetError> {
+        if bytes <= self.remaining.load(Ordering::Relaxed) { Ok(()) } else { Err(self.exceeded()) }
+    }
+
+    fn exceeded(&self) -> BudgetError {
+        BudgetError { limit_bytes: self.limit, dir: self.dir.clone() }
     }
 
     /// Reports bytes that have just been written.

@@ -322,6 +322,10 @@ impl Pull {
         let description = format!("layer {blob} of {}", self.name);
         let open = move |session: &Session| {
             let mut partial = Partial::open(session.store(), &blob)?;
+            session
+                .budget()
+                .check(size.saturating_sub(partial.size()))
+                .map_err(StoreError::from)?;
             Ok((partial.follow(size)?, partial))
         };
         let (growing, partial) = self.work(open).await?;

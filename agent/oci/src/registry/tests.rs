@@ -383,6 +383,27 @@ async fn an_image_that_does_not_fit_is_downloaded_once() {
 }
 
 #[tokio::test]
+async fn a_layer_that_is_larger_than_the_free_space_is_not_requested() {
+    let (fake, layer) = with_one_large_layer(&[]).await;
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open_limited(dir.path(), Some(500_000)).unwrap();
+    let error = attempts(&fake, &Fixture { dir, store }, 1).await.unwrap_err();
+    assert!(chain(&error).contains("not enough disk space"), "{error}");
+    assert_eq!(fake.count(&layer), 0);
+}
+
+/// Serves an image with an uncompressed layer of 1 MiB. Also returns that layer's path.
+async fn with_one_large_layer(failures: &[Failure]) -> (std::sync::Arc<FakeRegistry>, String) {
+    let large = Tar::new().file("large", "x".repeat(1 << 20)).done();
+    let path = format!("library/app/blobs/{}", Digest::of(&large));
+    let mut members = Members::new();
+    let image = TestImage::new(&Platform::host().architecture, vec![large]);
+    let entry = image_blobs(&mut members, &image, plain);
+    let members = serve(&members, &[("latest", entry["digest"].as_str().unwrap())]);
+    (FakeRegistry::start(Access::Anonymous, &members, &[(&path, failures)]).await, path)
+}
+
+#[tokio::test]
 async fn a_rate_limit_holds_for_later_pulls() {
     let failures = [("library/app/manifests/latest", &[Failure::Limited("3600")][..])];
     let fake = FakeRegistry::start(Access::Anonymous, &sample(gzip).0, &failures).await;
