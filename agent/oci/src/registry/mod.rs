@@ -6,6 +6,7 @@
 
 mod client;
 mod connect;
+mod download_progress;
 mod error;
 mod history;
 mod pull;
@@ -235,6 +236,7 @@ impl Registry {
         let client = endpoint.connect((&self.config, &access), credentials).await?;
         let session = AsyncSession::begin::<PullError>(store).await?;
         Ok(Pull {
+            downloaded: <_>::default(),
             client,
             session,
             name: reference.clone(),

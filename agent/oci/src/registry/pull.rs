@@ -1,6 +1,7 @@
 //! One attempt to resolve a reference and to fetch its layers.
 
 use super::client::Client;
+use super::download_progress::DownloadProgress;
 use super::history::{Account, History, Purpose};
 use super::transfer::{fetch_blob, fetch_config, fetch_document, head_digest};
 use super::{Progress, PullError};
@@ -32,6 +33,7 @@ pub(super) struct Pull {
     pub account: Account,
     pub purpose: Purpose,
     pub history: Arc<Mutex<History>>,
+    pub downloaded: DownloadProgress,
 }
 
 /// The manifest that a reference resolved to.
@@ -82,14 +84,18 @@ impl Pull {
             .map(|(number, (diff_id, descriptor))| {
                 let step = format!("{reference}: layer {} of {count}", number + 1);
                 let layer = self.layer(diff_id, descriptor, step, progress);
-                layer.map_ok(move |layer| (number, layer))
+                layer.map_ok(move |layer| {
+                    self.downloaded.set(&descriptor.digest, descriptor.size);
+                    (number, layer)
+                })
             })
             .collect();
         // In any order, so that a large layer does not hold back the later ones.
-        let layers: Result<BTreeMap<usize, Layer>, PullError> = futures_util::stream::iter(layers)
-            .buffer_unordered(CONCURRENT_LAYERS)
-            .try_collect()
-            .await;
+        let layers = futures_util::stream::iter(layers).buffer_unordered(CONCURRENT_LAYERS);
+        let layers: Result<BTreeMap<usize, Layer>, PullError> = tokio::select! {
+            layers = layers.try_collect() => layers,
+            never = self.downloaded.report(&reference, &resolved.manifest.layers, progress) => match never {},
+        };
         if let Err(PullError::Store(error)) = &layers
             && error.is_out_of_space()
         {

@@ -392,6 +392,21 @@ async fn a_layer_that_is_larger_than_the_free_space_is_not_requested() {
     assert_eq!(fake.count(&layer), 0);
 }
 
+#[tokio::test]
+#[ignore = "needs root"]
+async fn a_slow_download_reports_its_bytes() {
+    require_root();
+    let (fake, _) = with_one_large_layer(&[Failure::Stall]).await;
+    let (fixture, name) = (Fixture::new(), fake.name(""));
+    let registry = registry(fixture.dir.path(), false, fake.address);
+    let (sender, mut reports) = tokio::sync::watch::channel(String::new());
+    let progress = |text| drop(sender.send_replace(text));
+    tokio::select! {
+        result = registry.pull(&fixture.store, &name, None, &progress) => panic!("{result:?}"),
+        _ = reports.wait_for(|text| text.ends_with("downloaded 0.5 of 1.1 MB")) => {}
+    }
+}
+
 /// Serves an image with an uncompressed layer of 1 MiB. Also returns that layer's path.
 async fn with_one_large_layer(failures: &[Failure]) -> (std::sync::Arc<FakeRegistry>, String) {
     let large = Tar::new().file("large", "x".repeat(1 << 20)).done();

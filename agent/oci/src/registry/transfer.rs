@@ -188,7 +188,7 @@ async fn download(
             partial = restart(pull, partial).await?;
         }
         let result;
-        (partial, result) = copy(pull, partial, response, descriptor.size, description).await?;
+        (partial, result) = copy(pull, partial, response, descriptor, description).await?;
         let Err(error) = result else { break };
         // Only attempts without progress count.
         if partial.size() > furthest {
@@ -217,9 +217,10 @@ async fn copy(
     pull: &Pull,
     mut writer: Partial,
     mut response: Response,
-    size: u64,
+    blob: &Descriptor,
     description: &str,
 ) -> Result<(Partial, Result<(), PullError>), PullError> {
+    let size = blob.size;
     let (chunks, mut received) = mpsc::channel::<Bytes>(QUEUED_CHUNKS_MAX);
     let mut bytes = writer.size();
     let writing = pull.work(move |session| {
@@ -240,6 +241,7 @@ async fn copy(
                     StoreError::SizeMismatch { what: description, expected: size, actual: bytes };
                 return Err(error.into());
             }
+            pull.downloaded.set(&blob.digest, bytes);
             if chunks.send(chunk).await.is_err() {
                 break;
             }
