@@ -117,9 +117,10 @@ impl HttpProxy {
         self.state.read().clone()
     }
 
-    /// Closes expired idle connections to tasks and releases their memory.
+    /// Closes expired idle connections to tasks, and releases the memory of all that have ended.
     pub fn close_idle(&self) {
-        if self.pool.prune(|_| true) {
+        self.pool.prune(|_| true);
+        if self.pool.take_freed() {
             trim_memory();
         }
     }

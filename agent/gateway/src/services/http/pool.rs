@@ -33,6 +33,8 @@ struct PoolState {
     idle: BTreeMap<SocketAddr, Vec<(Sender, Instant)>>,
     /// One multiplexed connection per backend for all HTTP/2 requests.
     shared: BTreeMap<SocketAddr, http2::SendRequest<RequestBody>>,
+    /// Whether an HTTP/1 connection has ended since [`Pool::take_freed`] last reported it.
+    has_freed: bool,
 }
 
 /// A connection that is checked out of the pool for one request.
@@ -79,7 +81,11 @@ impl Pool {
             .allow_obsolete_multiline_headers_in_responses(true)
             .handshake(stream);
         let (mut sender, connection) = handshake.await.map_err(io::Error::other)?;
-        tokio::spawn(connection.with_upgrades());
+        let pool = self.clone();
+        tokio::spawn(async move {
+            let _seen_by_the_request = connection.with_upgrades().await;
+            pool.state().has_freed = true;
+        });
         sender.ready().await.map_err(io::Error::other)?;
         Ok(Lease { sender, server, pool: self.clone() })
     }
@@ -119,16 +125,32 @@ impl Pool {
         Ok(sender)
     }
 
-    /// Closes expired idle connections, and connections to tasks that `keep` rejects. Returns
-    /// whether this closed the last idle connection.
-    pub fn prune(&self, keep: impl Fn(&SocketAddr) -> bool) -> bool {
+    /// Closes expired idle connections, and connections to tasks that `keep` rejects.
+    pub fn prune(&self, keep: impl Fn(&SocketAddr) -> bool) {
         let mut state = self.state();
-        let had_idle = !state.idle.is_empty();
         state.idle.retain(|server, idle| {
             idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_TIMEOUT);
             keep(server) && !idle.is_empty()
         });
         state.shared.retain(|server, sender| keep(server) && !sender.is_closed());
-        had_idle && state.idle.is_empty()
     }
+
+    /// Returns whether connections have ended, and none is waiting for reuse.
+    pub fn take_freed(&self) -> bool {
+        let mut state = self.state();
+        state.idle.is_empty() && std::mem::take(&mut state.has_freed)
+    }
+}
+
+#[tokio::test]
+async fn a_connection_that_never_returns_to_the_pool_counts_as_freed() {
+    let task = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let pool = Pool::default();
+    let lease = pool.connect(task.local_addr().unwrap(), false).await.unwrap();
+    assert!(!pool.take_freed());
+    drop(lease);
+    while !pool.take_freed() {
+        tokio::task::yield_now().await;
+    }
+    assert!(!pool.take_freed());
 }
