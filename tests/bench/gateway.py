@@ -6,6 +6,7 @@ The app responds from memory on a second host, and the client runs on a third.
 import os
 import re
 import socket
+import ssl
 import statistics
 import subprocess
 import tempfile
@@ -215,17 +216,27 @@ def stalled_downloads(lab: Lab, at: str, rows: list[tuple[str, str, str]]) -> No
     node.must("POST", "/v2/apps", {"id": "files", "cmd": command, "cpus": 0.1, "mem": 256, "ports": [0],
                                    "labels": {"HAPROXY_0_VHOST": "files.lan"}})
     lab.wait("the file server", lambda: answers(at, 80, "files.lan"))
-    time.sleep(IDLE_SECONDS)
-    before = gateway_kb(node, "Anonymous")
-    clients = [socket.create_connection((at, 80)) for _ in range(STALLED_DOWNLOADS)]
-    for client in clients:
-        client.sendall(b"GET / HTTP/1.1\r\nHost: files.lan\r\n\r\n")
-        assert client.recv(100).startswith(b"HTTP/1.1 200")
-    time.sleep(IDLE_SECONDS)
-    growth = (gateway_kb(node, "Anonymous") - before) / 1000 / STALLED_DOWNLOADS
-    rows.append((f"  for each of {STALLED_DOWNLOADS} stalled downloads", f"{growth:.2f} MB", "<= 0.2 MB"))
-    for client in clients:
-        client.close()
+    # The cluster's CA signs the certificate, and only the gateway's memory matters here.
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+
+    def connect(port: int) -> socket.socket:
+        client = socket.create_connection((at, port))
+        return client if port == 80 else tls.wrap_socket(client, server_hostname="files.lan")
+
+    for name, port in (("HTTP", 80), ("HTTPS", 443)):
+        time.sleep(IDLE_SECONDS)
+        before = gateway_kb(node, "Anonymous")
+        clients = [connect(port) for _ in range(STALLED_DOWNLOADS)]
+        for client in clients:
+            client.sendall(b"GET / HTTP/1.1\r\nHost: files.lan\r\n\r\n")
+            assert client.recv(100).startswith(b"HTTP/1.1 200")
+        time.sleep(IDLE_SECONDS)
+        growth = (gateway_kb(node, "Anonymous") - before) / 1000 / STALLED_DOWNLOADS
+        rows.append((f"  for each of {STALLED_DOWNLOADS} stalled {name} downloads", f"{growth:.2f} MB",
+                     "<= 0.2 MB"))
+        for client in clients:
+            client.close()
 
 
 def memory(node, at, rows):

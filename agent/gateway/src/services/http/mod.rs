@@ -63,6 +63,8 @@ const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(15);
 const HEADER_BYTES_MAX: usize = 64 * 1024;
 /// How many bytes of the TLS ClientHello are searched for the server name.
 const CLIENT_HELLO_BYTES_MAX: usize = 4096;
+/// The most that TLS, and each HTTP/2 stream, holds for a slow client. It has room for one read from a task.
+const UNSENT_BYTES_MAX: usize = 32 * 1024;
 /// Maximum number of concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 250;
 /// The first bytes from a client that uses cleartext HTTP/2.
@@ -223,7 +225,8 @@ impl HttpProxy {
     async fn serve_tls(self: Arc<Self>, stream: TcpStream, client_info: ClientInfo) {
         let Some(tls) = &self.tls else { return };
         let accepting = TlsAcceptor::from(tls.config.clone()).accept(stream);
-        let Ok(Ok(stream)) = timeout(HEADER_READ_TIMEOUT, accepting).await else { return };
+        let Ok(Ok(mut stream)) = timeout(HEADER_READ_TIMEOUT, accepting).await else { return };
+        stream.get_mut().1.set_buffer_limit(Some(UNSENT_BYTES_MAX));
         match stream.get_ref().1.alpn_protocol() {
             Some(b"h2") => Box::pin(self.serve_http2(stream, client_info)).await,
             _ => {
@@ -271,7 +274,7 @@ impl HttpProxy {
         });
         let connection = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
-            .max_send_buf_size(pool::RESPONSE_BUFFER_BYTES)
+            .max_send_buf_size(UNSENT_BYTES_MAX)
             .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(HEADER_BYTES_MAX as u32)
             .serve_connection(TokioIo::new(stream), service);
