@@ -12,6 +12,7 @@ use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 use ring::rand::{SecureRandom, SystemRandom};
 use std::fmt;
 use std::num::NonZeroU32;
+use std::ops::Range;
 use thiserror::Error;
 
 /// First byte of an encrypted value, which identifies the format of the rest (nonce, ciphertext,
@@ -112,18 +113,33 @@ impl SealingKey {
     /// # Errors
     /// When the value was encrypted with another key or for another context, or is corrupt.
     pub fn open(&self, context: &[&str], sealed: &Sealed) -> Result<Secret, SealError> {
-        let failed = || SealError::Open { bytes: sealed.0.len() };
-        let Some((&FORMAT_VERSION, rest)) = sealed.0.split_first() else { return Err(failed()) };
-        let (nonce, body) = rest.split_at_checked(NONCE_LEN).ok_or_else(failed)?;
+        let mut bytes = sealed.0.clone();
+        let plaintext = self.open_in_place(context, &mut bytes)?;
+        bytes.truncate(plaintext.end);
+        bytes.drain(..plaintext.start);
+        Ok(Secret::new(bytes))
+    }
+
+    /// Like [`Self::open`], but overwrites `sealed` and returns the position of the plaintext in it.
+    ///
+    /// # Errors
+    /// The same as for [`Self::open`].
+    pub fn open_in_place(
+        &self,
+        context: &[&str],
+        sealed: &mut [u8],
+    ) -> Result<Range<usize>, SealError> {
+        let bytes = sealed.len();
+        let failed = || SealError::Open { bytes };
+        let Some((&mut FORMAT_VERSION, rest)) = sealed.split_first_mut() else {
+            return Err(failed());
+        };
+        let (nonce, body) = rest.split_at_mut_checked(NONCE_LEN).ok_or_else(failed)?;
         let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| failed())?;
-        let mut body = body.to_vec();
-        let plaintext_len = self
-            .0
-            .open_in_place(nonce, Aad::from(associated_data(context)), &mut body)
-            .map_err(|_| failed())?
-            .len();
-        body.truncate(plaintext_len);
-        Ok(Secret::new(body))
+        let context = Aad::from(associated_data(context));
+        let plaintext = self.0.open_in_place(nonce, context, body).map_err(|_| failed())?;
+        let start = 1 + NONCE_LEN;
+        Ok(start..start + plaintext.len())
     }
 }
 

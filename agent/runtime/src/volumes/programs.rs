@@ -5,6 +5,8 @@ use super::headroom::Headroom;
 use bramble_net::{end_data, read_data, write_data};
 use bramble_protocol::volume::CHUNK_BYTES_MAX;
 use bramble_storage::Pacer;
+use nix::fcntl::{FcntlArg, fcntl};
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -21,6 +23,10 @@ const ERROR_BYTES_MAX: u64 = 500;
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// A tar archive ends with this many zero bytes.
 const TAR_END_BYTES: usize = 1024;
+/// Makes tar read and write 64 KiB at once instead of 10.
+const TAR_RECORD: &str = "--blocking-factor=128";
+/// The capacity of a program's input. With the default of one chunk, the program and its feeder take turns.
+const INPUT_PIPE_BYTES: i32 = 512 * 1024;
 /// The tar options that preserve owners and extended attributes, including ACLs and capabilities.
 const TAR_METADATA: [&str; 3] = ["--numeric-owner", "--xattrs", "--xattrs-include=*"];
 
@@ -59,8 +65,7 @@ impl Program {
 
     /// Returns the program that writes a directory as a tar archive.
     pub fn archive(directory: &Path) -> Result<Self, VolumeError> {
-        let options =
-            ["--create", "--file=-", "--format=posix", "--sparse", "--blocking-factor=128"];
+        let options = ["--create", "--file=-", "--format=posix", "--sparse", TAR_RECORD];
         let mut tar = Self::new("tar", &options)?;
         tar.command.args(TAR_METADATA).arg("--directory").arg(directory).arg(".");
         // Exit code 1 means that a file changed while it was read.
@@ -69,7 +74,8 @@ impl Program {
 
     /// Returns the program that extracts a tar archive into an empty directory.
     pub fn extract(directory: &Path) -> Result<Self, VolumeError> {
-        let options = ["--extract", "--file=-", "--same-permissions", "--warning=no-timestamp"];
+        let options =
+            ["--extract", "--file=-", "--same-permissions", "--warning=no-timestamp", TAR_RECORD];
         let mut tar = Self::new("tar", &options)?;
         tar.command.args(TAR_METADATA).arg("--directory").arg(directory);
         // tar itself accepts an archive that is cut off between two files.
@@ -136,6 +142,10 @@ impl Program {
         let end_bytes = self.end_bytes;
         let mut running = self.spawn()?;
         let mut stdin = running.child.stdin.take();
+        if let Some(pipe) = &stdin {
+            let _works_without_it =
+                fcntl(pipe.as_raw_fd(), FcntlArg::F_SETPIPE_SZ(INPUT_PIPE_BYTES));
+        }
         let fed = feed(receive, &mut stdin, &mut running, destination, headroom).await;
         match fed {
             Ok(trailing_zeros) => {

@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use bramble_core::model::Sealed;
 use bramble_io::SealingKey;
 use bramble_protocol::backup::BackupItem;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use std::fs::File;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -40,6 +40,7 @@ pub(super) struct SealedWriter {
 pub(super) struct SealedReader {
     chunks: Chunks,
     remaining: u64,
+    buffer: BytesMut,
 }
 
 impl SealedWriter {
@@ -98,6 +99,7 @@ impl SealedReader {
         Ok(Self {
             chunks: Chunks { file, path, name: item.path.clone(), key, count: 0 },
             remaining: item.bytes,
+            buffer: BytesMut::new(),
         })
     }
 
@@ -109,13 +111,14 @@ impl SealedReader {
         }
         let position = self.chunks.advance();
         let Chunks { file, path, name, key, .. } = &mut self.chunks;
-        let mut sealed = vec![0; length + SealingKey::OVERHEAD_BYTES];
-        file.read_exact(&mut sealed)
+        // The last chunk's memory is reused if it has been sent.
+        self.buffer.resize(length + SealingKey::OVERHEAD_BYTES, 0);
+        file.read_exact(&mut self.buffer)
             .with_context(|| format!("failed to read {}", path.display()))?;
-        let opened = key.open(&[name, &position], &Sealed(sealed)).ok();
-        let opened = opened.with_context(|| format!("{} is damaged", path.display()))?;
+        let plaintext = key.open_in_place(&[name, &position], &mut self.buffer).ok();
+        let plaintext = plaintext.with_context(|| format!("{} is damaged", path.display()))?;
         self.remaining -= length as u64;
-        Ok(Some(Bytes::copy_from_slice(opened.expose())))
+        Ok(Some(self.buffer.split().freeze().slice(plaintext)))
     }
 }
 
