@@ -1,8 +1,8 @@
 //! The facts about a cluster that a translation depends on.
 
 use bramble_core::model::{
-    LABEL_AUTOSCALE_IDLE, LABEL_SERVICE, PROVIDER_BIND, PROVIDER_NAMED, Permission, ProjectSpec,
-    is_time_zone_path,
+    LABEL_AUTOSCALE_IDLE, LABEL_LIFECYCLE, LABEL_SERVICE, PROVIDER_BIND, PROVIDER_NAMED,
+    Permission, ProjectSpec, is_time_zone_path,
 };
 use bramble_protocol::native::{LocalFiles, Projects, ResolvedImage};
 use serde_json::Value;
@@ -247,6 +247,10 @@ impl<'a> DeployedApp<'a> {
     /// An app that has scaled itself to zero is not stopped, because the next request starts it.
     pub(crate) fn is_stopped(self) -> bool {
         self.0["instances"] == 0 && self.0["labels"][LABEL_AUTOSCALE_IDLE].is_null()
+    }
+
+    pub(crate) fn has_given_up_ports(self) -> bool {
+        self.is_stopped() && self.label(LABEL_LIFECYCLE) == Some("docker")
     }
 
     /// Returns the only node on which the app's constraints let it run.

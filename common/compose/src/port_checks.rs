@@ -61,6 +61,9 @@ pub(crate) fn check(
                 }
                 Some(other) if is_reached_by_name => (name_conflict(draft, number, other), true),
                 Some(other) if rival.is_some() => (port_in_use(number, other), true),
+                Some(other) if others().all(|other| other.has_given_up_ports()) => {
+                    (taken_from_stopped(number, other), false)
+                }
                 Some(other) => (app_conflict(number, other), false),
                 None => continue,
             };
@@ -132,6 +135,12 @@ fn name_conflict(draft: &AppDraft, number: u16, other: &str) -> String {
         "{name}:{number} could reach {other}, which has the same service port. Make {name} listen \
          on another port, or use networks, on which ports need not be unique",
         name = draft.name
+    )
+}
+
+fn taken_from_stopped(number: u16, other: &str) -> String {
+    format!(
+        "service port {number} is also used by {other}, which is stopped. Only one of them can run with it"
     )
 }
 

@@ -177,8 +177,11 @@ fn conflicts_with_other_projects_are_noted() {
     let running = Cluster { apps: apps.clone(), ..cluster() };
     refused(planned(file(text, "shop"), &running), text, "port 81 is in use by /blog/db");
     apps[0]["instances"] = 0.into();
+    let translation = on(&Cluster { apps: apps.clone(), ..cluster() }, text);
+    noted(&translation, &["service port 81", "/blog/db", "only to the older app"]);
+    apps[0]["labels"]["BRAMBLE_LIFECYCLE"] = "docker".into();
     let translation = on(&Cluster { apps, ..cluster() }, text);
-    noted(&translation, &["service port 81", "/blog/db"]);
+    noted(&translation, &["service port 81", "/blog/db, which is stopped"]);
     noted(&translation, &["common", "both /shop/db and /blog/db"]);
     assert_eq!(translation.notes.len(), 2, "{:?}", translation.notes);
 }
