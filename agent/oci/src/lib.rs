@@ -37,6 +37,7 @@ pub use reference::{ImageReference, ReferenceError};
 pub use registry::{
     Connection, HttpClientFactory, PullError, Registry, RegistryConfig, SharedAccess,
 };
+pub use rootdir::open_in_root;
 pub use save::save_archive;
 pub use store::{Blob, DirectoryOwner, Image, Layer, LayerPart, Parts, Store, StoreError};
 pub use tarstream::TarError;

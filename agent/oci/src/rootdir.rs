@@ -1,4 +1,4 @@
-//! Confines the paths of an untrusted archive to a root directory.
+//! Confines paths to a root directory: those of an untrusted archive, an image or a sandbox.
 //!
 //! Uses `openat2` with `RESOLVE_IN_ROOT`, so the kernel resolves all symlinks, including absolute
 //! ones, below the root at the time of use. A path is never checked first and used later, because
@@ -18,6 +18,25 @@ pub(crate) const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
 const DIRECTORY: OFlags =
     OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
 const IN_ROOT: ResolveFlags = ResolveFlags::IN_ROOT.union(ResolveFlags::NO_MAGICLINKS);
+/// Limits the retries of [`open_in_root`], because a task can rename files without end.
+const OPEN_RETRIES_MAX: usize = 1024;
+
+/// Opens a path as a process whose root is `root` would. A file that it creates gets mode 0644.
+///
+/// # Errors
+/// As for `openat2(2)`.
+pub fn open_in_root(root: impl AsFd, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
+    let mode = Mode::from_raw_mode(if flags.contains(OFlags::CREATE) { 0o644 } else { 0 });
+    let open = || rustix::fs::openat2(&root, path, flags | OFlags::CLOEXEC, mode, IN_ROOT);
+    for _ in 0..OPEN_RETRIES_MAX {
+        match open() {
+            // The kernel gives up at `..` if a rename or mount happened anywhere on the host meanwhile.
+            Err(Errno::AGAIN) => {}
+            opened => return Ok(opened?),
+        }
+    }
+    Ok(open()?)
+}
 
 /// Splits an archive path into components, resolving `.`, `..` and empty components. Returns `None`
 /// if the path escapes the root. A leading `/` refers to the root.
@@ -67,8 +86,7 @@ impl RootDir {
         // Omit NOFOLLOW, because the last component may be a symlink to a directory in the same
         // layer.
         let flags = DIRECTORY.difference(OFlags::NOFOLLOW);
-        let fd = rustix::fs::openat2(&self.root, &path, flags, Mode::empty(), IN_ROOT)?;
-        let fd = Arc::new(fd);
+        let fd = Arc::new(open_in_root(&self.root, Path::new(&path), flags)?);
         self.last = Some((path, Arc::clone(&fd)));
         Ok(fd)
     }
@@ -174,4 +192,28 @@ pub(crate) fn is_opaque(directory: BorrowedFd<'_>) -> io::Result<bool> {
 /// Strips a whiteout prefix from `name`. Returns `None` if the name does not have the prefix.
 pub(crate) fn strip_prefix<'a>(name: &'a OsStr, prefix: &str) -> Option<&'a OsStr> {
     name.as_bytes().strip_prefix(prefix.as_bytes()).map(OsStr::from_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn renames_elsewhere_do_not_fail_an_open() {
+        let (root, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        std::fs::create_dir(root.path().join("etc")).unwrap();
+        let directory = std::fs::File::open(root.path()).unwrap();
+        let (from, to) = (elsewhere.path().join("a"), elsewhere.path().join("b"));
+        std::fs::write(&from, "").unwrap();
+        let renames = std::thread::spawn(move || {
+            for _ in 0..2000 {
+                std::fs::rename(&from, &to).unwrap();
+                std::fs::rename(&to, &from).unwrap();
+            }
+        });
+        while !renames.is_finished() {
+            open_in_root(&directory, Path::new("etc/../etc"), OFlags::PATH).unwrap();
+        }
+        renames.join().unwrap();
+    }
 }

@@ -5,10 +5,11 @@ use super::error::ExecutorError;
 use bramble_protocol::executor::RootFs;
 use libcontainer::oci_spec::runtime::Spec;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use rustix::fs::OFlags;
 use std::ffi::CString;
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
@@ -94,7 +95,7 @@ fn write_error(path: &Path, source: io::Error) -> ExecutorError {
 /// Reads a small text file in the container. Returns "" if it is missing or not a regular file.
 pub fn read_account_file(root: &Path, path: &str) -> String {
     let read = || -> io::Result<String> {
-        let flags = libc::O_RDONLY | libc::O_CLOEXEC | libc::O_NONBLOCK;
+        let flags = OFlags::RDONLY | OFlags::NONBLOCK;
         let file = File::from(open_in_root(root, Path::new(path), flags)?);
         if !file.metadata()?.is_file() {
             return Ok(String::new());
@@ -139,12 +140,9 @@ fn create_in_root(
     owner: (u32, u32),
     links_left: u32,
 ) -> io::Result<()> {
-    let flags = libc::O_PATH | libc::O_CLOEXEC;
-    match open_in_root(
-        root,
-        path,
-        flags | if kind == Kind::Directory { libc::O_DIRECTORY } else { 0 },
-    ) {
+    let flags = OFlags::PATH;
+    let of_kind = if kind == Kind::Directory { flags | OFlags::DIRECTORY } else { flags };
+    match open_in_root(root, path, of_kind) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         opened => return opened.map(drop),
     }
@@ -161,9 +159,7 @@ fn create_in_root(
             create_in_root(root, &directory.join(target), kind, owner, links_left)
         }
         (Err(_), Kind::Directory) => make_dir(&parent, name, owner.0, owner.1),
-        (Err(_), Kind::File) => {
-            open_in_root(root, path, libc::O_WRONLY | libc::O_CREAT | libc::O_CLOEXEC).map(drop)
-        }
+        (Err(_), Kind::File) => open_in_root(root, path, OFlags::WRONLY | OFlags::CREATE).map(drop),
     }
 }
 
@@ -172,7 +168,7 @@ fn create_in_root(
 /// # Errors
 /// There is no such directory.
 pub fn directory_in_root(root: &Path, path: &Path) -> io::Result<OwnedFd> {
-    open_in_root(root, path, libc::O_RDONLY | libc::O_DIRECTORY | libc::O_CLOEXEC)
+    open_in_root(root, path, OFlags::RDONLY | OFlags::DIRECTORY)
 }
 
 /// Restores the owners and modes that the image's directories have in its lower layers.
@@ -192,9 +188,7 @@ pub fn restore_directory_owners(root: &Path, owners: &[(String, u32, u32, u32)])
 /// # Errors
 /// A target cannot be created.
 pub fn create_symlink_targets(root: &Path, config: &Spec) -> Result<(), ExecutorError> {
-    let exists = |path: &Path, flags| {
-        open_in_root(root, path, libc::O_PATH | libc::O_CLOEXEC | flags).is_ok()
-    };
+    let exists = |path: &Path, flags| open_in_root(root, path, OFlags::PATH | flags).is_ok();
     let mounts = config.mounts().as_deref().unwrap_or_default();
     for (position, mount) in mounts.iter().enumerate() {
         let path = mount.destination();
@@ -202,8 +196,8 @@ pub fn create_symlink_targets(root: &Path, config: &Spec) -> Result<(), Executor
         if mounts[..position].iter().any(|earlier| path.starts_with(earlier.destination())) {
             continue;
         }
-        let mut missing = path.ancestors().take_while(|path| !exists(path, 0));
-        if missing.any(|path| exists(path, libc::O_NOFOLLOW)) {
+        let mut missing = path.ancestors().take_while(|path| !exists(path, OFlags::empty()));
+        if missing.any(|path| exists(path, OFlags::NOFOLLOW)) {
             let is_file = mount
                 .source()
                 .as_ref()
@@ -234,34 +228,8 @@ fn make_dir(parent: &OwnedFd, name: &std::ffi::OsStr, uid: u32, gid: u32) -> io:
 }
 
 /// Opens a path as the container would see it. Symlinks, even absolute, resolve inside `root`.
-fn open_in_root(root: &Path, path: &Path, flags: i32) -> io::Result<OwnedFd> {
-    let root_dir = File::open(root)?;
-    let path = CString::new(path.as_os_str().as_bytes())?;
-    // SAFETY: open_how is plain integers, for which zero is valid; the kernel requires unused
-    // fields to be 0.
-    #[allow(unsafe_code)]
-    let mut how: libc::open_how = unsafe { std::mem::zeroed() };
-    how.flags = flags as u64;
-    how.mode = if flags & libc::O_CREAT == 0 { 0 } else { 0o644 };
-    how.resolve = libc::RESOLVE_IN_ROOT | libc::RESOLVE_NO_MAGICLINKS;
-    // SAFETY: the directory, the string and the struct outlive the call, and the size matches the
-    // struct.
-    #[allow(unsafe_code)]
-    let fd = unsafe {
-        libc::syscall(
-            libc::SYS_openat2,
-            root_dir.as_raw_fd(),
-            path.as_ptr(),
-            &raw const how,
-            size_of::<libc::open_how>(),
-        )
-    };
-    if fd < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the kernel just gave us this descriptor, nobody else owns it.
-    #[allow(unsafe_code)]
-    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+fn open_in_root(root: &Path, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
+    bramble_oci::open_in_root(File::open(root)?, path, flags)
 }
 
 #[cfg(test)]

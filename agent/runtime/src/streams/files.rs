@@ -1,8 +1,9 @@
 //! Serves the files in a task's sandbox. The task controls them, so paths are resolved inside the
 //! sandbox, and only regular files are read.
 
+use bramble_oci::open_in_root;
 use bramble_protocol::mesos::files::{FileEntry, FileReply, FileRequest, READ_BYTES_MAX};
-use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
+use rustix::fs::OFlags;
 use std::fs::{DirEntry, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::fd::AsRawFd;
@@ -14,15 +15,8 @@ const ENTRIES_MAX: usize = 2000;
 
 pub(super) fn read(sandbox: &Path, path: &str, request: &FileRequest) -> io::Result<FileReply> {
     // Opening a device can have effects, so the type is checked on a descriptor without access.
-    let (flags, resolve) =
-        (OFlags::PATH | OFlags::CLOEXEC, ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS);
-    let found = File::from(openat2(
-        File::open(sandbox)?,
-        format!("./{path}"),
-        flags,
-        Mode::empty(),
-        resolve,
-    )?);
+    let relative = format!("./{path}");
+    let found = File::from(open_in_root(File::open(sandbox)?, Path::new(&relative), OFlags::PATH)?);
     let (metadata, reopened) = (found.metadata()?, format!("/proc/self/fd/{}", found.as_raw_fd()));
     let FileRequest::Read { offset, length } = *request else {
         let entries = std::fs::read_dir(reopened)?.flatten().filter_map(entry);
