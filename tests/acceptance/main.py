@@ -10,6 +10,7 @@ import arm
 import arm_hosts
 import backup
 import boot
+import checklist
 import clock
 import cloud_init
 import compose
@@ -32,6 +33,7 @@ JOURNEYS = {
     "clock": clock.run,
     "hardware": hardware.run,
     "system": system.run,
+    "checklist": checklist.run,
     # Playwright is installed only for these two journeys.
     "browser": lambda work: importlib.import_module("web_ui").run(work),
     "lost-node": lambda work: importlib.import_module("lost_node").run(work),

@@ -16,8 +16,8 @@ PYTHONPATH+=:$PWD/tests/e2e/conformance/page:$results/page
 # Detects a hang: the longest journeys take about 30 minutes without KVM. Preparation does not count.
 journey_seconds_max=3600
 journeys=("$@")
-usual=(compose image clock hardware system browser network volumes backup package package-docker cloud-init
-    lost-node in-docker lab slow windows arm arm-hosts arm-2038)
+usual=(compose image clock hardware system checklist browser network volumes backup package package-docker
+    cloud-init lost-node in-docker lab slow windows arm arm-hosts arm-2038)
 [[ $# -gt 0 ]] || journeys=("${usual[@]}")
 
 fail() {
