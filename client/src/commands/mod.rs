@@ -12,6 +12,7 @@ mod diagnostics;
 mod listings;
 mod node;
 mod os;
+mod stranded;
 mod terminal;
 mod time_arg;
 mod wait;

@@ -4,6 +4,7 @@ use crate::api::marathon::{App, DeploymentResult, Task, TaskFailure};
 use crate::api::{ApiResponse, Client, ClientError};
 use crate::commands::args::GlobalArgs;
 use crate::commands::args::seconds;
+use crate::commands::stranded::{self, Stranded};
 use crate::output::{self, escape_line, print_json};
 use anyhow::{Result, bail};
 use bramble_core::model::{
@@ -16,6 +17,7 @@ use clap::Args;
 use futures_util::{StreamExt, TryStreamExt};
 use http::StatusCode;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// Poll interval for a deployment in progress, in milliseconds.
@@ -57,6 +59,8 @@ pub enum Until {
     Started,
     /// Whatever their dependents wait for.
     Depended,
+    /// Stopped, or on an unreachable node. The caller reports those with [`stranded::warn`].
+    Stopped,
 }
 
 impl WaitArgs {
@@ -126,7 +130,8 @@ pub(crate) async fn wait_for_deployment(
     let started = Instant::now();
     let is_rollback = |rollback: &&RollbackView| rollback.deployment_id == deployment;
     let mut unschedulable_since: Option<Instant> = None;
-    let mut exited = std::collections::BTreeSet::new();
+    let mut exited = BTreeSet::new();
+    let mut blocking = BTreeSet::new();
     let mut finished_since: Option<Instant> = None;
     // Drawn only if standard error is a terminal, and cleared when it is dropped.
     let spinner = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
@@ -196,6 +201,14 @@ pub(crate) async fn wait_for_deployment(
         let is_early = started.elapsed() < EARLY && started.elapsed().as_secs() < timeout_s;
         let failures =
             if is_running || is_early { vec![] } else { scheduling_failures(client, apps).await? };
+        let reported = std::mem::take(&mut blocking);
+        if let Some(current) = current.filter(|_| !is_early) {
+            blocking = stranded::blocking(client, current).await?;
+        }
+        if until == Until::Stopped && !blocking.is_empty() {
+            return Ok(());
+        }
+        spinner.suspend(|| blocking.difference(&reported).for_each(Stranded::warn));
         if !spinner.is_hidden() {
             spinner.set_message(escape_line(&progress(client, apps, current).await));
         }
@@ -204,7 +217,8 @@ pub(crate) async fn wait_for_deployment(
             bail!("{}", failures.join("; "));
         }
         if !is_running && started.elapsed().as_secs() >= timeout_s {
-            let reasons = if failures.is_empty() { reasons } else { failures };
+            let mut reasons = if failures.is_empty() { reasons } else { failures };
+            reasons.extend(blocking.iter().map(Stranded::to_string));
             let message =
                 if reasons.is_empty() { "still deploying".into() } else { reasons.join("; ") };
             return Err(ClientError::TimedOut { seconds: timeout_s, message }.into());
@@ -233,7 +247,7 @@ fn needs_only_start(app: &App, all: &[Option<App>], until: Until) -> bool {
     match until {
         Until::Started => start_suffices || !is_awaited,
         Until::Depended => start_suffices,
-        Until::Settled | Until::Healthy => false,
+        Until::Settled | Until::Healthy | Until::Stopped => false,
     }
 }
 

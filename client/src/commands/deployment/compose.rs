@@ -11,7 +11,7 @@ use super::{compose_containers, compose_list, compose_record, compose_run, proje
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::commands::wait::{Until, WaitArgs};
-use crate::commands::workloads::groups::{self, Action, warn_of_unreachable};
+use crate::commands::workloads::groups::{self, Action};
 use crate::commands::workloads::logs::{self, LogOptions};
 use crate::commands::workloads::{cp, exec};
 use crate::output::{note, print, print_json};
@@ -118,8 +118,12 @@ pub async fn run(
         "project {group} has nothing to start. Run `bramble compose up -d`"
     );
     groups::check(client, action, &apps).await?;
-    warn_of_unreachable(client, &apps).await?;
-    groups::apply(client, action, apps, true, &WaitArgs::until(Until::Started)).await.map(|()| 0)
+    let wait = WaitArgs::until(Until::Started);
+    match action {
+        Action::Stop => groups::stop(client, apps, &wait).await?,
+        Action::Start | Action::Restart => groups::apply(client, action, apps, true, &wait).await?,
+    }
+    Ok(0)
 }
 
 /// Deploys the services, and returns their IDs.
@@ -182,7 +186,7 @@ async fn up(client: &Client, global: &GlobalArgs, source: SourceArgs, args: UpAr
     }
     let mut apps = client.apps().await?.parse()?.apps;
     apps.retain(|app| ids.contains(&app.id));
-    groups::apply(client, Action::Stop, apps, true, &wait).await.map(|()| EXIT_INTERRUPTED)
+    groups::stop(client, apps, &wait).await.map(|()| EXIT_INTERRUPTED)
 }
 
 async fn config(

@@ -5,9 +5,10 @@ use super::project_args::SourceArgs;
 use crate::api::Client;
 use crate::commands::data::project_files::remove_unused_files;
 use crate::commands::data::volumes;
+use crate::commands::stranded;
 use crate::commands::terminal::confirm;
 use crate::commands::wait::{self, Until, WaitArgs};
-use crate::commands::workloads::groups::{self, Action, warn_of_unreachable};
+use crate::commands::workloads::groups::{self, Action};
 use crate::output::note;
 use anyhow::{Result, ensure};
 use bramble_core::model::LocalPaths;
@@ -59,9 +60,10 @@ pub(super) async fn remove(client: &Client, source: &SourceArgs, args: RemoveArg
             &removal.deployment_id,
             &removal.version,
             &[],
-            &WaitArgs::until(Until::Settled),
+            &WaitArgs::until(Until::Stopped),
         )
         .await?;
+        stranded::warn(client, &[&id]).await?;
         note!("removed {id}");
     }
     Ok(0)
@@ -108,7 +110,7 @@ pub(super) async fn down(
     } else {
         Vec::new()
     };
-    let Deployed { group, mut apps, others, record, has_originals, .. } = project;
+    let Deployed { group, mut apps, others, record, has_originals, selected_ids, .. } = project;
     let mut is_whole = true;
     for (app, is_orphan) in others {
         if is_orphan && !remove_orphans {
@@ -120,20 +122,14 @@ pub(super) async fn down(
         is_whole &= is_orphan && remove_orphans;
         apps.extend((is_orphan && remove_orphans).then_some(app));
     }
-    let (wait, ids) = (
-        WaitArgs::until(Until::Settled),
-        apps.iter().map(|app| app.id.clone()).collect::<Vec<_>>(),
+    let wait = WaitArgs::until(Until::Stopped);
+    let ids = Vec::from_iter(apps.iter().map(|app| app.id.clone()));
+    // An earlier `down` may have removed apps whose tasks have not stopped yet.
+    let watched = [&ids[..], &selected_ids].concat();
+    ensure!(
+        !volumes || !stranded::warn(client, &watched).await?,
+        "nothing was removed, because volumes cannot be deleted before their services have stopped"
     );
-    if warn_of_unreachable(client, &apps).await? {
-        ensure!(
-            !volumes,
-            "nothing was removed, because volumes cannot be deleted before their services have stopped"
-        );
-        for id in &ids {
-            client.remove_app(id, false).await?;
-        }
-        return Ok(0);
-    }
     if apps.iter().any(|app| !app.dependencies.is_empty()) {
         groups::apply(client, Action::Stop, apps, true, &wait).await?;
     }
@@ -160,6 +156,13 @@ pub(super) async fn down(
         let removal = client.remove_group(&group, false).await?.parse()?;
         wait::wait_for_deployment(client, &removal.deployment_id, &removal.version, &[], &wait)
             .await?;
+    }
+    if stranded::warn(client, &watched).await? {
+        ensure!(
+            !volumes,
+            "the named volumes were not deleted, because their services have not stopped. Repeat the command when the node has returned"
+        );
+        return Ok(0);
     }
     if volumes {
         volumes::remove_unused(client, |volume| volume_ids.contains(&volume.id)).await?;

@@ -3,6 +3,7 @@
 use super::names::in_start_order;
 use crate::api::marathon::{App, DeploymentResult};
 use crate::api::{ApiResponse, Client};
+use crate::commands::stranded;
 use crate::commands::wait::{self, Until, WaitArgs};
 use crate::output::note;
 use anyhow::Result;
@@ -26,13 +27,13 @@ pub async fn apply(
     wait: &WaitArgs,
 ) -> Result<()> {
     let scale = |app: &App, instances: u64| json!({ "id": app.id, "instances": instances });
-    let ids = |apps: &[App]| apps.iter().map(|app| app.id.clone()).collect::<Vec<_>>();
     let (stopped, running): (Vec<App>, Vec<App>) =
         apps.into_iter().partition(|app| app.instances == 0);
     let mut last = Vec::new();
     if action == Action::Stop {
+        let between = if wait.wait { *wait } else { WaitArgs { until: Until::Stopped, ..*wait } };
         for layer in in_start_order(running).iter().rev() {
-            finish(client, std::mem::take(&mut last), wait).await?;
+            finish(client, std::mem::take(&mut last), &between).await?;
             let updates: Value = layer.iter().map(|app| scale(app, 0)).collect();
             last.push((client.update_apps(&updates, force).await?, Vec::new()));
         }
@@ -59,8 +60,9 @@ async fn finish(
     for (response, ids) in started {
         let (result, ids) = (response.parse()?, ids.iter().map(String::as_str).collect::<Vec<_>>());
         // With no apps to watch, only the end of the deployment counts.
+        let is_watching = !ids.is_empty() || wait.until == Until::Stopped;
         let wait =
-            WaitArgs { until: if ids.is_empty() { <_>::default() } else { wait.until }, ..*wait };
+            WaitArgs { until: if is_watching { wait.until } else { <_>::default() }, ..*wait };
         wait::wait_for_deployment(
             client,
             &wait::deployment_of(&result),
@@ -95,22 +97,15 @@ pub async fn previous_count(client: &Client, id: &str) -> Result<u64> {
     Ok(1)
 }
 
-/// Warns of the tasks that cannot stop now, and returns whether there are any.
-pub async fn warn_of_unreachable(client: &Client, apps: &[App]) -> Result<bool> {
-    let mut agents = client.call(op::ListAgents::new()).await?.parse()?;
-    agents.retain(|agent| !agent.reachable);
-    let tasks = if agents.is_empty() { Vec::new() } else { client.tasks().await?.parse()?.tasks };
-    let own = tasks.iter().filter(|task| apps.iter().any(|app| app.id == task.app_id));
-    let stranded = Vec::from_iter(own.filter_map(|task| {
-        Some((&task.app_id, agents.iter().find(|agent| agent.id == task.slave_id)?))
-    }));
-    for (app, agent) in &stranded {
-        note!(
-            "warning: {app} is on {}, which is unreachable. It stops when that node returns",
-            agent.name
-        );
-    }
-    Ok(!stranded.is_empty())
+/// Stops apps, and warns of the tasks that cannot stop now instead of waiting for their nodes.
+pub async fn stop(client: &Client, apps: Vec<App>, wait: &WaitArgs) -> Result<()> {
+    let ids = ids(&apps);
+    apply(client, Action::Stop, apps, true, &WaitArgs { until: Until::Stopped, ..*wait }).await?;
+    stranded::warn(client, &ids).await.map(drop)
+}
+
+fn ids(apps: &[App]) -> Vec<String> {
+    apps.iter().map(|app| app.id.clone()).collect()
 }
 
 /// Waits until containers have stopped or started, as Docker's commands do. Scripts rely on that to copy a
@@ -120,7 +115,7 @@ pub async fn wait_like_docker(client: &Client, action: Action, apps: &[App], wai
         return;
     }
     let finished = async {
-        if warn_of_unreachable(client, apps).await? {
+        if action != Action::Stop && stranded::warn(client, &ids(apps)).await? {
             return Ok(());
         }
         for deployment in client.deployments().await?.parse()? {
@@ -128,12 +123,15 @@ pub async fn wait_like_docker(client: &Client, action: Action, apps: &[App], wai
             let ids = Vec::from_iter(affected.map(|app| app.id.as_str()));
             let (watched, until) = match action {
                 _ if ids.is_empty() => continue,
-                Action::Stop => (&[][..], Until::Settled),
+                Action::Stop => (&[][..], Until::Stopped),
                 Action::Start | Action::Restart => (&ids[..], Until::Started),
             };
             let wait = WaitArgs { until, ..*wait };
             wait::wait_for_deployment(client, &deployment.id, &deployment.version, watched, &wait)
                 .await?;
+        }
+        if action == Action::Stop {
+            stranded::warn(client, &ids(apps)).await?;
         }
         anyhow::Ok(())
     };

@@ -2,7 +2,7 @@
 
 use crate::netns::cluster::Cluster;
 use crate::scenarios::compose_files::project;
-use bramble_tests::{BusyboxImage, e2e, eventually};
+use bramble_tests::{BusyboxImage, e2e};
 
 const PROJECT: &str =
     "x-app: &app {image: app, stop_signal: KILL, x-bramble: {labels: {BRAMBLE_READY_AFTER: 0s}}}
@@ -14,7 +14,7 @@ volumes: {data: {}}";
 
 #[e2e(slots = 3, seconds = 40)]
 fn a_project_stays_on_its_home_node_until_it_is_moved() {
-    let mut cluster = Cluster::form(1, 2);
+    let cluster = Cluster::form(1, 2);
     let [master, home, other] = [0, 1, 2].map(|host| cluster.lab.node(host));
     master.load(&BusyboxImage::new("app", &["sleep", "1000"]));
     let nodes = || {
@@ -35,14 +35,45 @@ fn a_project_stays_on_its_home_node_until_it_is_moved() {
     master.succeeds(&["compose", "-p", "shop", "move", &other.name]);
     assert_eq!(nodes(), [&*other.name, &other.name, &home.name]);
     assert_eq!(master.shell("shop/db", "cat /d/file"), "kept");
+}
 
-    let agent = format!("/v1/bramble/agents/{}", other.name);
-    cluster.lab.power_off(2);
+#[e2e(slots = 2, seconds = 30)]
+fn commands_that_stop_a_project_name_its_lost_node_and_return() {
+    let mut cluster = Cluster::form(1, 1);
+    let node = cluster.lab.node(1);
+    let home = node.name.clone();
+    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    let file = "services:
+      db: {image: app, stop_signal: KILL, volumes: ['data:/d']}
+      web: {image: app, stop_signal: KILL, volumes: ['pages:/d'], depends_on: [db]}
+volumes: {data: {}, pages: {}}";
+    let file = project(node, &[("compose.yaml", file)]).join("compose.yaml");
+    for name in ["first", "second", "third", "fourth"] {
+        node.succeeds(&["compose", "-p", name, "-f", file.to_str().unwrap(), "up", "-d"]);
+    }
+    cluster.lab.power_off(1);
     let master = cluster.lab.node(0);
-    eventually("an unreachable node", || (master.get(&agent)["reachable"] == false).then_some(()));
-    let refusal = master.fails(&["compose", "-p", "shop", "down", "--volumes"]);
-    assert!(refusal.contains("nothing was removed"), "{refusal}");
-    let down = master.bramble(&["compose", "-p", "shop", "down"]);
-    let warning = String::from_utf8_lossy(&down.stderr);
-    assert!(down.status.success() && warning.contains("which is unreachable"), "{down:?}");
+    let expect = |command: &str, code: i32, text: &str| {
+        let output = master.bramble(&Vec::from_iter(command.split(' ')));
+        let errors = String::from_utf8_lossy(&output.stderr);
+        let warning = format!("/web is on {home}, which is unreachable. It stops when");
+        assert_eq!(output.status.code(), Some(code), "{command}: {errors}");
+        assert_eq!(errors.matches(&warning).count(), 1, "{command}: {errors}");
+        assert!(errors.contains(text), "{command}: {errors}");
+    };
+    // The first command normally starts before the cluster has noticed the loss.
+    expect("compose -p first down --volumes", 1, "services have");
+    expect("compose -p first down --volumes", 1, "nothing was removed");
+
+    expect("compose -p second stop", 0, "/second/db is on");
+    expect("compose -p second rm --force --stop", 0, "removed /second/db");
+
+    expect("compose -p third down --volumes", 1, "nothing was removed");
+    assert_eq!(master.get("/v2/apps/third/db")["app"]["instances"], 1);
+    expect("compose -p third down", 0, "/third/db is on");
+    expect("compose -p third down", 0, "/third/db is on");
+    assert_eq!(master.get("/v2/apps?id=/third")["apps"], serde_json::json!([]));
+
+    expect("stop fourth", 0, "/fourth/db is on");
+    expect("rm fourth/web --wait --timeout 3s", 4, "after 3 s: /fourth/web is on");
 }
