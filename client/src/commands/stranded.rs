@@ -21,14 +21,8 @@ impl fmt::Display for Stranded {
     }
 }
 
-impl Stranded {
-    pub(crate) fn warn(&self) {
-        note!("warning: {self}. It stops when that node returns");
-    }
-}
-
 /// Returns an entry for each task. The apps may have been removed.
-async fn of_apps(client: &Client, ids: &[impl AsRef<str>]) -> Result<Vec<Stranded>> {
+pub(crate) async fn of_apps(client: &Client, ids: &[impl AsRef<str>]) -> Result<Vec<Stranded>> {
     let mut agents = client.call(op::ListAgents::new()).await?.parse()?;
     agents.retain(|agent| !agent.reachable);
     let mut tasks = if agents.is_empty() { vec![] } else { client.tasks().await?.parse()?.tasks };
@@ -42,7 +36,9 @@ async fn of_apps(client: &Client, ids: &[impl AsRef<str>]) -> Result<Vec<Strande
 /// Warns of the apps' tasks that cannot stop now, and returns whether there are any.
 pub(crate) async fn warn(client: &Client, ids: &[impl AsRef<str>]) -> Result<bool> {
     let stranded = BTreeSet::from_iter(of_apps(client, ids).await?);
-    stranded.iter().for_each(Stranded::warn);
+    for task in &stranded {
+        note!("warning: {task}. It stops when that node returns");
+    }
     Ok(!stranded.is_empty())
 }
 

@@ -189,6 +189,11 @@ pub(crate) async fn wait_for_deployment(
             have_started &= (has_started(status) && (only_starts || until == Until::Started))
                 || (shortfall.is_none() && status.deployments.is_empty());
             reasons.extend(shortfall);
+            // A repeated stop has nothing to deploy, although the first one has not finished.
+            if finished && until == Until::Settled && status.instances == 0 {
+                let tasks = stranded::of_apps(client, &[&status.id]).await?;
+                reasons.extend(tasks.iter().map(Stranded::to_string));
+            }
         }
         let is_running = finished && reasons.is_empty();
         let settled = |at: Instant| !settling || at.elapsed().as_millis() >= SETTLE_MS;
@@ -208,7 +213,9 @@ pub(crate) async fn wait_for_deployment(
         if until == Until::Stopped && !blocking.is_empty() {
             return Ok(());
         }
-        spinner.suspend(|| blocking.difference(&reported).for_each(Stranded::warn));
+        for task in blocking.difference(&reported) {
+            spinner.suspend(|| output::note!("warning: {task}. Waiting for that node"));
+        }
         if !spinner.is_hidden() {
             spinner.set_message(escape_line(&progress(client, apps, current).await));
         }

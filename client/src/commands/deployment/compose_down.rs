@@ -17,6 +17,8 @@ use bramble_protocol::operations as op;
 use clap::Args;
 use std::io::{IsTerminal, stdin};
 
+const REPEAT: &str = "Repeat the command when the node has returned";
+
 #[derive(Args, Debug)]
 pub(super) struct RemoveArgs {
     /// Do not ask for confirmation
@@ -128,8 +130,10 @@ pub(super) async fn down(
     let watched = [&ids[..], &selected_ids].concat();
     ensure!(
         !volumes || !stranded::warn(client, &watched).await?,
-        "nothing was removed, because volumes cannot be deleted before their services have stopped"
+        "nothing was removed, because volumes cannot be deleted before their services have stopped. {REPEAT}"
     );
+    // Removing the group would lock all of its services until the node returns.
+    is_whole &= stranded::of_apps(client, &watched).await?.is_empty();
     if apps.iter().any(|app| !app.dependencies.is_empty()) {
         groups::apply(client, Action::Stop, apps, true, &wait).await?;
     }
@@ -158,10 +162,7 @@ pub(super) async fn down(
             .await?;
     }
     if stranded::warn(client, &watched).await? {
-        ensure!(
-            !volumes,
-            "the named volumes were not deleted, because their services have not stopped. Repeat the command when the node has returned"
-        );
+        ensure!(!volumes, "volumes cannot be deleted before their services have stopped. {REPEAT}");
         return Ok(0);
     }
     if volumes {

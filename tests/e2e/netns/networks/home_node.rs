@@ -56,13 +56,13 @@ volumes: {data: {}, pages: {}}";
     let expect = |command: &str, code: i32, text: &str| {
         let output = master.bramble(&Vec::from_iter(command.split(' ')));
         let errors = String::from_utf8_lossy(&output.stderr);
-        let warning = format!("/web is on {home}, which is unreachable. It stops when");
+        let warning = format!("/web is on {home}, which is unreachable. ");
         assert_eq!(output.status.code(), Some(code), "{command}: {errors}");
         assert_eq!(errors.matches(&warning).count(), 1, "{command}: {errors}");
         assert!(errors.contains(text), "{command}: {errors}");
     };
     // The first command normally starts before the cluster has noticed the loss.
-    expect("compose -p first down --volumes", 1, "services have");
+    expect("compose -p first down --volumes", 1, "Repeat the command");
     expect("compose -p first down --volumes", 1, "nothing was removed");
 
     expect("compose -p second stop", 0, "/second/db is on");
@@ -73,7 +73,12 @@ volumes: {data: {}, pages: {}}";
     expect("compose -p third down", 0, "/third/db is on");
     expect("compose -p third down", 0, "/third/db is on");
     assert_eq!(master.get("/v2/apps?id=/third")["apps"], serde_json::json!([]));
+    let removals = master.get("/v2/deployments");
+    let locks = removals.as_array().unwrap().iter().map(|removal| &removal["affectedApps"]);
+    assert!(Vec::from_iter(locks).contains(&&serde_json::json!(["/third/db"])), "{removals}");
 
     expect("stop fourth", 0, "/fourth/db is on");
+    let repeated = master.fails(&["stop", "fourth/web", "--wait", "--timeout", "1s"]);
+    assert!(repeated.contains("after 1 s: /fourth/web is on"), "{repeated}");
     expect("rm fourth/web --wait --timeout 3s", 4, "after 3 s: /fourth/web is on");
 }
