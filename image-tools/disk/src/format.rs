@@ -112,10 +112,9 @@ fn replace_cid(header: &[u8], cid: &str) -> Option<(usize, Vec<u8>)> {
     let old = rest.iter().position(|byte| *byte == b'\n')?;
     let end = rest.iter().position(|byte| *byte == 0)?;
     let mut text = [cid.as_bytes(), rest.get(old..end)?].concat();
-    // If the old number was longer, zeros overwrite the end of the old text.
-    text.resize(text.len().max(end), 0);
-    let padding = rest[end..].iter().take_while(|byte| **byte == 0).count();
-    (text.len() <= end + padding).then_some((offset, text))
+    // qemu-img replaces the CID once itself. If that shortens the descriptor, the end of the first one remains.
+    text.resize(end + cid.len(), 0);
+    (text.len() <= rest.len()).then_some((offset, text))
 }
 
 #[cfg(test)]
@@ -124,10 +123,12 @@ mod tests {
 
     #[test]
     fn cid_of_any_length_is_replaced() {
-        for old in ["8ed1faf", "a45b4ecf", "1"] {
+        for old in ["a45b4ecf", "8ed1faf", "d1faf0", "1"] {
             let text = |cid: &str| format!("# x\nversion=1\nCID={cid}\nparentCID=ffffffff\n");
-            let mut header = text(old).into_bytes();
+            let mut header = text("ffffffff").into_bytes();
             header.resize(200, 0);
+            let rewritten = format!("{}\0", text(old));
+            header[..rewritten.len()].copy_from_slice(rewritten.as_bytes());
             let (offset, new) = replace_cid(&header, "0123abcd").unwrap();
             header[offset..offset + new.len()].copy_from_slice(&new);
             let mut expected = text("0123abcd").into_bytes();
