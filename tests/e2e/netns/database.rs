@@ -11,18 +11,20 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 /// Only recent rows change and keep their padding, so that a long run fills neither the link nor the volume.
+/// A stop signals every process. Without the trap, the shell would report an interrupted check as corruption.
 const WRITER: &str = r#"
+trap exit TERM
 PATH=$(echo /usr/lib/postgresql/*/bin):$PATH
 export PGDATA=$PWD/data/pg PGHOST=/tmp PGDATABASE=postgres
 log() { echo "$MESOS_TASK_ID $*" >> ledger/log; }
 [ -d data/pg ] || { rm -rf data/new; initdb -k -N --wal-segsize=1 -D data/new && mv data/new data/pg; }
 rm -f data/pg/postmaster.pid
-pg_ctl start -w -o "-h '' -k /tmp -c shared_buffers=8MB -c max_wal_size=8MB -c min_wal_size=2MB" || log corrupt
+pg_ctl start -w -o "-h '' -k /tmp -c shared_buffers=8MB -c max_wal_size=8MB -c min_wal_size=2MB" || log corrupt: pg_ctl
 psql -c 'create table if not exists t (id int primary key, pad text)'
 sqlite3 data/s.db 'pragma journal_mode=wal; create table if not exists t (id integer primary key, pad)'
-pg_amcheck --install-missing --heapallindexed -t t || log corrupt
-[ "$(sqlite3 data/s.db 'pragma integrity_check')" = ok ] || log corrupt
-[ "$(psql -Atc 'select count(*) = coalesce(max(id), 0) from t')" = t ] || log corrupt
+pg_amcheck --install-missing --heapallindexed -t t || log corrupt: pg_amcheck
+[ "$(sqlite3 data/s.db 'pragma integrity_check')" = ok ] || log corrupt: sqlite3
+[ "$(psql -Atc 'select count(*) = coalesce(max(id), 0) from t')" = t ] || log corrupt: rows
 while a=$(psql -qAtc "update t set pad = md5(random()::text) where id % 7 = 0 and id > ${a:-0} - 140;
         update t set pad = '' where id = ${a:-0} - 500;
         insert into t select coalesce(max(id), 0) + 1, repeat(md5(random()::text), 50) from t returning id") &&
@@ -68,7 +70,8 @@ impl Database {
 
     pub fn commits(&self) -> Vec<Commit> {
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
-        assert!(!log.contains("corrupt"), "a copy failed its integrity check");
+        let failed = Vec::from_iter(log.lines().filter(|line| line.contains("corrupt")));
+        assert!(failed.is_empty(), "a copy failed its integrity check: {failed:?}");
         let commits = log.lines().filter_map(|line| {
             let [task, a, b] = line.split(' ').collect::<Vec<_>>()[..] else { return None };
             Some((task.to_string(), [a.parse().ok()?, b.parse().ok()?]))
