@@ -45,18 +45,18 @@ fn a_volume_leaves_an_owner_whose_disk_or_agent_has_failed() {
         let volume = cluster.lab.node(observer).volume("db");
         volume["host"].as_str().filter(|host| !host.is_empty()).map(|host| cluster.lab.named(host))
     };
-    // Waits until a task runs on a node other than `previous` and all copies have its line.
-    let settled = |cluster: &Cluster, previous: Option<usize>, tasks: usize| {
+    // Waits until a task on a node other than `previous` has added its line to the `earlier` ones.
+    // On a busy host, a task may also restart because its lease expires, so lines are not counted.
+    let settled = |cluster: &Cluster, previous: Option<usize>, earlier: &str| {
         let observer = previous.map_or(0, |previous| (previous + 1) % 3);
         let node = cluster.lab.node(observer);
         let next = cluster.wait_for("a new owner", || {
             owner(cluster, observer).filter(|next| Some(*next) != previous)
         });
         node.running("app", 1);
-        cluster.wait_for("the task's line", || {
-            (node.shell("app", "cat data/tasks").lines().count() == tasks).then_some(())
-        });
-        next
+        let lines = node.shell("app", "grep -qxF $MESOS_TASK_ID data/tasks && cat data/tasks");
+        assert!(lines.strip_prefix(earlier).is_some_and(|new| !new.is_empty()), "{lines}");
+        (next, lines)
     };
     let wait_for_copies = |cluster: &Cluster| {
         let node = cluster.lab.node(0);
@@ -76,14 +76,14 @@ fn a_volume_leaves_an_owner_whose_disk_or_agent_has_failed() {
             });
         }
     };
-    let first = settled(&cluster, None, 1);
+    let (first, lines) = settled(&cluster, None, "");
     wait_for_copies(&cluster);
 
     let disk = FailedDisk::at(cluster.lab.node(first).data_dir().join("volumes"));
     cluster.wait_for("an alert about the owner", || {
         cluster.lab.node(0).succeeds(&["why", "app"]).find("may have a failed disk")
     });
-    let second = settled(&cluster, Some(first), 2);
+    let (second, lines) = settled(&cluster, Some(first), &lines);
     drop(disk);
     wait_for_copies(&cluster);
 
@@ -95,6 +95,6 @@ fn a_volume_leaves_an_owner_whose_disk_or_agent_has_failed() {
         agents.as_array().unwrap().iter().all(|agent| agent["reachable"] == true),
         "the agent timeout is not needed"
     );
-    settled(&cluster, Some(second), 3);
+    settled(&cluster, Some(second), &lines);
     cluster.lab.node_mut(second).spawn();
 }
