@@ -23,7 +23,8 @@ pg_ctl start -w -o "-h '' -k /tmp -c shared_buffers=8MB -c max_wal_size=8MB -c m
 psql -c 'create table if not exists t (id int primary key, pad text)'
 sqlite3 data/s.db 'pragma journal_mode=wal; create table if not exists t (id integer primary key, pad)'
 pg_amcheck --install-missing --heapallindexed -t t || log corrupt: pg_amcheck
-[ "$(sqlite3 data/s.db 'pragma integrity_check')" = ok ] || log corrupt: sqlite3
+result=$({ sqlite3 data/s.db 'pragma integrity_check(3)' 2>&1 || echo "exit code $?"; } | paste -s)
+[ "$result" = ok ] || log "corrupt: sqlite3: $result"
 [ "$(psql -Atc 'select count(*) = coalesce(max(id), 0) from t')" = t ] || log corrupt: rows
 while a=$(psql -qAtc "update t set pad = md5(random()::text) where id % 7 = 0 and id > ${a:-0} - 140;
         update t set pad = '' where id = ${a:-0} - 500;
