@@ -6,6 +6,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 archive=${1:?a tar archive}
 [[ ! -e $archive ]] || exit 0
+cross/prerequisites.sh fresh
 work=$archive.new
 rm -rf "$work"
 mkdir -p "$work/sources"
