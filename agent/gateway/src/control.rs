@@ -251,6 +251,11 @@ async fn serve(run_dir: &Path, socket: &Path, inherited: Inherited) -> io::Resul
                     let traffic = Box::new(gateway.services.traffic(with_log));
                     peer.send(&FromGateway::Traffic(traffic)).await;
                 }
+                PeerEvent::Frame(ToGateway::State, peer) => {
+                    let state = FromGateway::HandoverState(Box::new(gateway.snapshot()));
+                    // A large table exceeds the socket's buffer, and the agent may be frozen.
+                    tokio::spawn(async move { peer.send(&state).await });
+                }
                 PeerEvent::Frame(frame, _) => gateway.handle_message(frame).await,
             },
             Ok(()) = gateway.services.occupied.changed() => {

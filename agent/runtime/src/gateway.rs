@@ -4,6 +4,7 @@
 //! The gateway outlives the agent. A new agent finds it through its socket. A gateway that runs a
 //! different binary is replaced and hands over its sockets.
 
+mod adoption;
 mod cache;
 mod dns;
 mod overlay;
@@ -64,7 +65,7 @@ pub struct Gateway {
     table: watch::Sender<NumberedTable>,
     certificates: watch::Sender<BTreeMap<String, Secret>>,
     cache: Arc<Mutex<GatewayCache>>,
-    assembler: Arc<Mutex<ServiceUpdateAssembler>>,
+    received: Arc<Mutex<Received>>,
     /// The bridge address, which containers use as their DNS server, and the subnet's prefix
     /// length.
     bridge: watch::Sender<Option<(Ipv4Addr, u8)>>,
@@ -89,6 +90,16 @@ pub struct Gateway {
 struct NumberedTable {
     table: ServiceTable,
     number: u64,
+}
+
+/// What the agent has received from leaders.
+struct Received {
+    /// The table to which the leader's next update applies. The leader knows it by its digest, so
+    /// a table adopted from the gateway must not replace it.
+    table: ServiceTable,
+    assembler: ServiceUpdateAssembler,
+    /// Whether a leader has sent certificates since the agent started.
+    has_certificates: bool,
 }
 
 /// Host state that the agent passes on to the gateway.
@@ -131,15 +142,18 @@ impl Gateway {
         cache: GatewayCache,
         (identity, endpoint): (OverlayIdentity, TunnelEndpoint),
     ) -> Gateway {
+        let table = cache.table();
+        let received =
+            Received { table: table.clone(), assembler: <_>::default(), has_certificates: false };
         Gateway {
             run_dir,
             dns_access,
             services,
             nft_table,
-            table: watch::Sender::new(NumberedTable { table: cache.table(), number: 0 }),
+            table: watch::Sender::new(NumberedTable { table, number: 0 }),
             certificates: watch::Sender::new(cache.certificates()),
             cache: Arc::new(Mutex::new(cache)),
-            assembler: Arc::default(),
+            received: Arc::new(Mutex::new(received)),
             bridge: watch::Sender::default(),
             dns_redirect: watch::Sender::default(),
             dns_listeners: watch::Sender::default(),
@@ -156,22 +170,20 @@ impl Gateway {
 
     /// Applies a service table update from the leader.
     pub fn update_services(&self, update: ServiceUpdate) {
-        let mut assembler = self.assembler.lock();
+        let received = &mut *self.received.lock();
         self.numbered.send_replace(update.number != 0);
         // Number 0 is reserved for the cached table, which is older than a running gateway's table.
         let number = update.number.max(1);
-        let assembled = assembler.push(&self.table.borrow().table, update);
-        self.table.send_if_modified(|current| match assembled {
-            Some(table) if table != current.table || number != current.number => {
-                *current = NumberedTable { table, number };
-                true
-            }
-            _ => false,
-        });
+        let Some(table) = received.assembler.push(&received.table, update) else { return };
+        received.table = table.clone();
+        let latest = NumberedTable { table, number };
+        self.table.send_if_modified(|current| std::mem::replace(current, latest) != *current);
     }
 
     /// Applies an HTTPS certificate update from the leader.
     pub fn update_certificates(&self, update: CertificateUpdate) {
+        let mut received = self.received.lock();
+        received.has_certificates = true;
         self.certificates.send_modify(|current| update.apply(current));
     }
 
@@ -190,11 +202,11 @@ impl Gateway {
     pub fn begin_session(&self) {
         self.numbered.send_replace(false);
         // The previous session may have ended in the middle of an update.
-        *self.assembler.lock() = ServiceUpdateAssembler::default();
+        self.received.lock().assembler = ServiceUpdateAssembler::default();
     }
 
     pub fn table_digest(&self) -> Option<TableDigest> {
-        TableDigest::of(&self.table.borrow().table)
+        TableDigest::of(&self.received.lock().table)
     }
 
     /// Returns the number of the table that the gateway routes by, and whether the leader expects
@@ -246,7 +258,10 @@ impl Gateway {
     async fn keep_running(&self, executable: &Path, mut host: HostState) {
         loop {
             let result = match self.connect(executable).await {
-                Ok(stream) => self.send_updates(stream, &mut host).await,
+                Ok(stream) => {
+                    self.adopt_running_state().await;
+                    self.send_updates(stream, &mut host).await
+                }
                 Err(error) => Err(error),
             };
             self.dns_listeners.send_replace(DnsListeners::default());
@@ -488,14 +503,16 @@ impl Gateway {
     }
 
     async fn request_stop(&self) {
-        let Ok(mut stream) = UnixStream::connect(self.run_dir.join(GATEWAY_SOCKET)).await else {
-            return;
-        };
-        if write_frame(&mut stream, &ToGateway::Stop).await.is_ok() {
-            // The gateway closes the connection when it exits.
-            let _ = timeout(START_TIMEOUT, read_frame::<FromGateway>(&mut stream)).await;
-        }
+        // The gateway closes the connection when it exits.
+        let _ = timeout(START_TIMEOUT, request(&self.run_dir, &ToGateway::Stop)).await;
     }
+}
+
+/// Sends a message to the gateway on a new connection, and returns the response if there is one.
+pub(crate) async fn request(run_dir: &Path, message: &ToGateway) -> Option<FromGateway> {
+    let mut stream = UnixStream::connect(run_dir.join(GATEWAY_SOCKET)).await.ok()?;
+    write_frame(&mut stream, message).await.ok()?;
+    read_frame(&mut stream).await.ok()?
 }
 
 /// Converts a name into a valid nftables identifier.
@@ -553,7 +570,7 @@ mod tests {
         assert_eq!(result, Ok(()));
     }
 
-    fn gateway_in(directory: &Path) -> Gateway {
+    pub(super) fn gateway_in(directory: &Path) -> Gateway {
         let key = NodeKey::generate().expect("a key");
         Gateway::new(
             directory.into(),

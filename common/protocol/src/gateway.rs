@@ -33,6 +33,8 @@ pub enum ToGateway {
     Traffic,
     /// Like `Traffic`, but without the access log.
     Counts,
+    /// Requests a [`FromGateway::HandoverState`] response. The gateway keeps running.
+    State,
     /// Sent by a newer gateway to take over the listening sockets, after which this gateway exits.
     /// The response is [`FromGateway::HandoverSockets`], followed by the sockets.
     HandOver,
@@ -148,7 +150,8 @@ pub enum FromGateway {
     HandoverSockets(Vec<SocketAddr>),
     Traffic(Box<Traffic>),
     /// The gateway's state, sent after the sockets. The old gateway keeps serving its open
-    /// connections and needs every update that its successor receives.
+    /// connections and needs every update that its successor receives. Also the response to
+    /// [`ToGateway::State`].
     #[serde(rename = "Knows")]
     HandoverState(Box<HandoverState>),
     /// Why the gateway cannot write its nftables rules; `None` when it can.
@@ -182,7 +185,7 @@ pub struct AccessLogEntry {
     pub app: Option<AppId>,
 }
 
-/// State that a gateway hands over to its successor.
+/// State that a gateway hands over to its successor, or to a restarted agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandoverState {
     pub table: ServiceTable,

@@ -10,9 +10,8 @@ use crate::hardware::Hardware;
 use crate::reconciler::ReconcilerHandle;
 use crate::runtime::Runtime;
 use bramble_core::model::{AppId, TaskNetwork};
-use bramble_net::{read_frame, write_frame};
 use bramble_protocol::codec;
-use bramble_protocol::gateway::{AppTraffic, FromGateway, GATEWAY_SOCKET, ToGateway};
+use bramble_protocol::gateway::{AppTraffic, FromGateway, ToGateway};
 use bramble_protocol::usage::{HostUsage, Span, TaskUsage, UsageReport, UsageStep};
 use bramble_storage::Timer;
 use parking_lot::Mutex;
@@ -20,7 +19,6 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
-use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
@@ -140,9 +138,7 @@ impl UsageMeter {
     }
 
     async fn traffic(&self) -> Option<BTreeMap<AppId, AppTraffic>> {
-        let mut stream = UnixStream::connect(self.run_dir.join(GATEWAY_SOCKET)).await.ok()?;
-        write_frame(&mut stream, &ToGateway::Counts).await.ok()?;
-        match read_frame(&mut stream).await.ok()? {
+        match crate::gateway::request(&self.run_dir, &ToGateway::Counts).await {
             Some(FromGateway::Traffic(traffic)) => Some(traffic.apps),
             _ => None,
         }

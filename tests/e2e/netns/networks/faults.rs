@@ -40,6 +40,8 @@ fn traffic_continues_without_a_master_across_restarts_renumbering_and_a_wrong_cl
 
     cluster.lab.kill(0);
     cluster.lab.kill(1);
+    // A killed agent may not have saved its latest table.
+    std::fs::remove_file(cluster.lab.node(1).data_dir().join("agent/services.cbor")).unwrap();
     cluster.lab.node_mut(2).stop(Signal::SIGTERM);
     let works = || db[&1].reaches(&db[&2]) && db[&2].fetch("db").is_some();
     throughout(OBSERVATION_PERIOD, "traffic while bramble is stopped", works);
