@@ -169,10 +169,11 @@ impl ExtraMaster {
         master
     }
 
-    /// Wait until this master has the app and the secret. Serving the token proves that it has the
-    /// data key.
+    /// Waits until this master has applied all that the leader has. Other reads from its API do not
+    /// show that, because it relays them to the leader.
     fn wait_until_synced(&mut self, node: &Node, token: &str) {
         let (port, root) = (8080 + self.number, node.root().join(&self.name));
+        let committed = eventually("the leader's index", || applied_index(node, 8080));
         eventually(&format!("{} has replicated the state", self.name), || {
             if self.process.try_wait().ok().flatten().is_some() {
                 // Restart it like a service manager: the cluster may still have been adding the
@@ -181,10 +182,7 @@ impl ExtraMaster {
                     ExtraMaster::command(node, &root, &self.name, self.number, Some(token));
                 self.process = command.spawn().expect("a master starts");
             }
-            let has_token = get_json(node, port, "/v1/bramble/token")?["token"].as_str()? == token;
-            let has_app = get_json(node, port, "/v2/apps/kept")?["app"]["id"] == "/kept";
-            let secrets = get_json(node, port, "/v1/bramble/secrets")?["secrets"].as_array()?.len();
-            (has_token && has_app && secrets == 1).then_some(())
+            applied_index(node, port).filter(|&index| index >= committed)
         });
     }
 
@@ -215,10 +213,19 @@ impl Drop for ExtraMaster {
 }
 
 /// Sends a GET request to the master on `port` in the node's network.
-fn get_json(node: &Node, port: u16, path: &str) -> Option<Value> {
+fn get_text(node: &Node, port: u16, path: &str) -> String {
     let url = format!("http://127.0.0.1:{port}{path}");
     let output = node.inside("curl").args(["-sS", "-m", "10", &url]).output().expect("curl runs");
-    serde_json::from_slice(&output.stdout).ok()
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+fn get_json(node: &Node, port: u16, path: &str) -> Option<Value> {
+    serde_json::from_str(&get_text(node, port, path)).ok()
+}
+
+fn applied_index(node: &Node, port: u16) -> Option<u64> {
+    let metrics = get_text(node, port, "/metrics/prometheus");
+    metrics.lines().find_map(|line| line.strip_prefix("bramble_raft_applied_index ")?.parse().ok())
 }
 
 #[e2e(seconds = 30)]
@@ -238,6 +245,13 @@ fn the_last_of_three_masters_recovers_the_cluster() {
         assert!(entry["masterOnly"] == true && message.contains("not booted from a"), "{entry}");
     }
     let token = node.get("/v1/bramble/token");
+    // A master votes only after the leader has stored its copy of the data key.
+    eventually("three voters", || {
+        let masters = node.get("/v1/bramble/masters");
+        let masters = masters.as_array()?;
+        (masters.iter().filter(|master| master["standing"] == "voter").count() == 3).then_some(())
+    });
+    third.wait_until_synced(&node, token["token"].as_str().expect("a token"));
     second.kill();
     node.stop(Signal::SIGKILL);
     eventually("the survivor knows of no leader", || {

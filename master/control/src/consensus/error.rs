@@ -64,6 +64,12 @@ pub enum ConsensusError {
          Recover on another master, or restore a backup"
     )]
     NotAMaster(NodeId),
+    #[error(
+        "this master has no copy of the cluster's data key, so it could neither read secrets \
+         nor admit nodes. It joined, or the keys were rotated, just before the other masters \
+         were lost. Recover on another master, or restore a backup"
+    )]
+    NoDataKey,
     #[error("this node is already the only master. Start it with `bramble up`")]
     AlreadyOnlyMaster,
     #[error("failed to read or write the Raft log")]

@@ -112,7 +112,8 @@ pub async fn restore_snapshot(
 ///
 /// # Errors
 /// The directory contains no cluster state, the node was removed from the cluster, it is already
-/// the only voter, or a read or write failed. Nothing is changed on error.
+/// the only voter, it has no copy of the data key, or a read or write failed. Nothing is changed on
+/// error.
 pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, ConsensusError> {
     let (dir, node) = (&config.dir, &config.node);
     let id = raft_id(node)?;
@@ -147,6 +148,9 @@ pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, 
     }
     if membership.nodes().count() == 1 {
         return Err(ConsensusError::AlreadyOnlyMaster);
+    }
+    if !state.holds_data_key(node) {
+        return Err(ConsensusError::NoDataKey);
     }
     let vote = log.read_vote().await.map_err(failed)?;
     let voted_term = vote.map_or(0, |vote| vote.leader_id.term);

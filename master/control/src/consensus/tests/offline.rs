@@ -6,7 +6,7 @@ use crate::consensus::snapshot::Contents;
 use bramble_core::command::{KeyErrorKind, KeyOperation, KeyWrite, KvCommand};
 use bramble_core::kv::KeyFilter;
 use bramble_core::level;
-use bramble_core::model::{Agent, AgentId, Cluster, Resources, SpaceId};
+use bramble_core::model::{Agent, AgentId, Cluster, Resources, Sealed, SpaceId};
 use std::collections::BTreeSet;
 
 const HALF_A_DAY_MS: u64 = 12 * 3600 * 1000;
@@ -47,6 +47,10 @@ fn register_agent(n: u64) -> Command {
     Command::RegisterAgent { agent }
 }
 
+fn store_data_key(n: u64) -> Command {
+    Command::StoreDataKey { id: "key".into(), node_id: node_id(n), copy: Sealed(vec![1]) }
+}
+
 async fn open_voter(
     config: ConsensusConfig,
     link: Arc<dyn PeerLink>,
@@ -57,6 +61,10 @@ async fn open_voter(
 /// Creates a cluster of masters 1, 2 and 3 and an agent in `dir`, and stops it. Returns the index
 /// of the last committed entry.
 async fn stopped_three_master_cluster(dir: &Path) -> u64 {
+    stopped_cluster_with_data_key_on(dir, &[1, 2, 3]).await
+}
+
+async fn stopped_cluster_with_data_key_on(dir: &Path, holders: &[u64]) -> u64 {
     let mesh = Arc::new(Mesh::default());
     let mut voters = Vec::new();
     for n in [1, 2, 3] {
@@ -85,7 +93,7 @@ async fn stopped_three_master_cluster(dir: &Path) -> u64 {
         register_agent(3),
     ];
     let mut last = 0;
-    for command in commands {
+    for command in commands.into_iter().chain(holders.iter().copied().map(store_data_key)) {
         last = propose(leader, command).await.expect("commits").index;
     }
     for (n, voter) in voters.iter().enumerate() {
@@ -172,6 +180,18 @@ async fn a_recovery_that_fails_can_be_tried_again() {
     std::fs::remove_file(&blocked).expect("removes");
     let recovery = recover(&config, Time(0)).await.expect("recovers");
     assert_eq!(recovery.removed.len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_without_the_data_key_is_not_recovered() {
+    let dir = tempfile::tempdir().expect("a directory");
+    stopped_cluster_with_data_key_on(dir.path(), &[1, 2]).await;
+    let config = config(&dir.path().join("3"), 3);
+    // A first attempt that had changed the membership would change the second error.
+    for _ in 0..2 {
+        let error = recover(&config, Time(0)).await.expect_err("no data key");
+        assert!(matches!(error, ConsensusError::NoDataKey), "{error}");
+    }
 }
 
 #[tokio::test]
