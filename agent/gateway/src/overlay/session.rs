@@ -325,9 +325,12 @@ impl Session {
             }
             problems.extend((!list.is_empty()).then(|| alert(kind, list)));
         };
-        // A node that the whole cluster has lost has its own alert.
         let is_down = |Tunnel { node, peer, .. }: &Tunnel| {
-            peer.needs_alert() && desired.table.nodes.iter().any(|other| other.name == node.name)
+            let working = self.tunnels.iter().flat_map(Tunnels::iter);
+            let working = working.filter(|other| !other.peer.needs_alert());
+            let names = working.map(|other| &other.node).chain([&desired.topology.local]);
+            peer.needs_alert()
+                && is_missing(&desired.table, &node.name, names.map(|node| node.name.as_str()))
         };
         if is_plain {
             report(HostAlertKind::RouteDown, &|tunnel| {
@@ -361,6 +364,44 @@ impl Session {
                 peers: tunnels.map(Tunnels::states).unwrap_or_default(),
             },
             is_relay: desired.topology.is_relay,
+        }
+    }
+}
+
+/// Returns whether the leader reaches more nodes with this name than are among `connected`. A node
+/// that the whole cluster has lost has its own alert, and its successor may have the same name.
+fn is_missing<'a>(
+    table: &ServiceTable,
+    name: &str,
+    connected: impl Iterator<Item = &'a str>,
+) -> bool {
+    let reachable = table.nodes.iter().filter(|node| node.agent && node.name == name);
+    reachable.count() > connected.filter(|other| *other == name).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bramble_core::services::NodeAddress;
+
+    #[test]
+    fn a_lost_node_is_not_missing_even_if_its_successor_has_its_name() {
+        let node = |name: &str| NodeAddress {
+            name: name.into(),
+            ip: [10, 0, 0, 1].into(),
+            agent: true,
+            master: false,
+            is_leader: false,
+        };
+        let nodes = ["pi", "twin", "twin"].map(node).to_vec().into();
+        let table = ServiceTable { nodes, ..<_>::default() };
+        for (name, connected, expected) in [
+            ("lost", "pi", false),
+            ("pi", "twin", true),
+            ("pi", "pi", false),
+            ("twin", "twin", true),
+        ] {
+            assert_eq!(is_missing(&table, name, [connected].into_iter()), expected, "{name}");
         }
     }
 }
