@@ -128,9 +128,9 @@ fn confirm(yes: bool, cluster_id: &str, created_at: Time) -> Result<()> {
 
 fn start_hint(was_running: bool, data_dir: &Path) -> String {
     let start = if was_running {
-        "the node was stopped; start it again unless a service manager does"
+        "the node was stopped; unless a service manager starts it again, start it with its usual options"
     } else {
-        "start the node"
+        "start the node with its usual options"
     };
     format!("{start}: bramble up --data-dir {}\n", data_dir.display())
 }
@@ -160,13 +160,10 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
     }
     let (_lock, was_running) = lock_leaderless_master(&config, &log.node).await?;
     let recovered = consensus::recover(&log, WallClock::default().now()).await;
-    let recovered = recovered.with_context(|| {
-        if was_running {
-            "nothing was recovered; the node was stopped, so start it again"
-        } else {
-            "nothing was recovered"
-        }
-    })?;
+    let recovered = match recovered.context("nothing was recovered") {
+        Err(error) if was_running => bail!("{error:#}. The node was stopped, so start it again"),
+        recovered => recovered?,
+    };
     let last_change = timestamp::format(recovered.last_change);
     if as_json {
         print_json(&json!({
@@ -238,8 +235,9 @@ fn removed_masters_notice(removed: &[(NodeId, String)]) -> String {
     }
     let names: Vec<&str> = removed.iter().map(|(_, name)| name.as_str()).collect();
     format!(
-        "removed masters: {}\nrun `bramble reset-identity` on each before it rejoins, which keeps its \
-         volumes. Never start one with its old identity while this cluster exists\nthe next start rotates the CA, the data key \
+        "removed masters: {}\nrun `bramble down` and `bramble reset-identity` on each before it rejoins, which keeps its \
+         volumes. If `bramble status` then lists its name twice, remove the unreachable node with \
+         `bramble node rm ID`. Never start one with its old identity while this cluster exists\nthe next start rotates the CA, the data key \
          and the join token. If a master or its disk may be in other hands, then run `bramble node rm NAME --lost`\n",
         names.join(", ")
     )

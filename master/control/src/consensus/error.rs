@@ -57,7 +57,10 @@ pub enum ConsensusError {
     Snapshot(#[source] SnapshotError),
     #[error("{dir} already contains a Raft log")]
     NotEmpty { dir: PathBuf },
-    #[error("{dir} contains no cluster state: this node has never been a master")]
+    #[error(
+        "{dir} contains no cluster state: this node has never received it from a leader. \
+         Recover on another master, or restore a backup"
+    )]
     Empty { dir: PathBuf },
     #[error(
         "node {0} was removed from the cluster's masters, so its log is out of date. \
