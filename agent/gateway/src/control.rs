@@ -85,6 +85,14 @@ impl Peer {
     async fn send(&self, message: &FromGateway) {
         let _ = write_frame(&mut *self.0.lock().await, message).await;
     }
+
+    /// Sends the state, or an empty one if it exceeds the frame limit. The agent waits for either.
+    async fn send_state(self: Arc<Self>, state: HandoverState) {
+        let message = FromGateway::HandoverState(Box::new(state));
+        if write_frame(&mut *self.0.lock().await, &message).await.is_err() {
+            self.send(&FromGateway::HandoverState(Box::default())).await;
+        }
+    }
 }
 
 /// The gateway's state and its DNS and proxy servers.
@@ -252,9 +260,8 @@ async fn serve(run_dir: &Path, socket: &Path, inherited: Inherited) -> io::Resul
                     peer.send(&FromGateway::Traffic(traffic)).await;
                 }
                 PeerEvent::Frame(ToGateway::State, peer) => {
-                    let state = FromGateway::HandoverState(Box::new(gateway.snapshot()));
                     // A large table exceeds the socket's buffer, and the agent may be frozen.
-                    tokio::spawn(async move { peer.send(&state).await });
+                    tokio::spawn(peer.send_state(gateway.snapshot()));
                 }
                 PeerEvent::Frame(frame, _) => gateway.handle_message(frame).await,
             },

@@ -7,6 +7,7 @@
 mod adoption;
 mod cache;
 mod dns;
+mod liveness;
 mod overlay;
 
 use crate::config::{AgentConfig, DnsAccess};
@@ -28,6 +29,8 @@ use bramble_protocol::message::{
 use bramble_protocol::secret::Secret;
 use cache::GatewayCache;
 use dns::{Redirect, overlay_listener};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata};
@@ -40,7 +43,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::process::Command;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Minimum interval between writes of the on-disk cache.
@@ -57,6 +60,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The gateway's desired configuration and reported status. Clones share the same state.
 #[derive(Clone)]
 pub struct Gateway {
+    /// The node's name.
+    name: String,
     run_dir: PathBuf,
     dns_access: DnsAccess,
     services: ServiceAccess,
@@ -127,6 +132,7 @@ impl Gateway {
         let nft_table = format!("inet bramble_services_{}", nft_identifier(&config.bridge));
         let (dns_access, services) = (config.dns_access, config.service_ports);
         Self::new(
+            config.name.clone(),
             config.run_dir.clone(),
             (dns_access, services),
             nft_table,
@@ -136,6 +142,7 @@ impl Gateway {
     }
 
     fn new(
+        name: String,
         run_dir: PathBuf,
         (dns_access, services): (DnsAccess, ServiceAccess),
         nft_table: String,
@@ -146,6 +153,7 @@ impl Gateway {
         let received =
             Received { table: table.clone(), assembler: <_>::default(), has_certificates: false };
         Gateway {
+            name,
             run_dir,
             dns_access,
             services,
@@ -258,10 +266,7 @@ impl Gateway {
     async fn keep_running(&self, executable: &Path, mut host: HostState) {
         loop {
             let result = match self.connect(executable).await {
-                Ok(stream) => {
-                    self.adopt_running_state().await;
-                    self.send_updates(stream, &mut host).await
-                }
+                Ok(stream) => self.control(stream, &mut host).await,
                 Err(error) => Err(error),
             };
             self.dns_listeners.send_replace(DnsListeners::default());
@@ -312,14 +317,40 @@ impl Gateway {
         }
     }
 
-    /// Sends every configuration change to the gateway until it exits.
-    async fn send_updates(&self, stream: UnixStream, host: &mut HostState) -> io::Result<()> {
-        let HostState { reach: advertised_address, allocated, published, runtime, directory } =
-            host;
-        let mut discoveries = directory.changes();
-        if let Some(pid) = stream.peer_cred()?.pid() {
-            runtime.detach_from_service(pid);
+    /// Controls the gateway until it exits. Kills it if it stops responding, because it would keep
+    /// its ports from a replacement.
+    async fn control(&self, mut stream: UnixStream, host: &mut HostState) -> io::Result<()> {
+        // The PID of a process in another PID namespace is reported as 0.
+        let pid = stream.peer_cred()?.pid().filter(|&pid| pid > 0);
+        if let Some(pid) = pid {
+            host.runtime.detach_from_service(pid);
         }
+        let heard = Notify::new();
+        let updates = async {
+            self.adopt_running_state(&mut stream).await?;
+            self.send_updates(stream, host, &heard).await
+        };
+        tokio::select! {
+            result = updates => result,
+            () = liveness::silence(&heard) => {
+                if let Some(pid) = pid {
+                    kill(Pid::from_raw(pid), Signal::SIGKILL)?;
+                }
+                Err(io::ErrorKind::TimedOut.into())
+            }
+        }
+    }
+
+    /// Sends every configuration change to the gateway until it exits. Notifies `heard` of each
+    /// message from it.
+    async fn send_updates(
+        &self,
+        stream: UnixStream,
+        host: &mut HostState,
+        heard: &Notify,
+    ) -> io::Result<()> {
+        let HostState { reach: advertised_address, allocated, published, directory, .. } = host;
+        let (mut discoveries, mut probes) = (directory.changes(), liveness::probes());
         let (mut receive, mut send) = stream.into_split();
         let (mut table, mut bridge) = (self.table.subscribe(), self.bridge.subscribe());
         let (mut sent_table, mut sent_listeners, mut sent_host_config) = (None, None, None);
@@ -329,6 +360,7 @@ impl Gateway {
         let read_messages = async {
             let mut last_in_use = Vec::new();
             while let Ok(Some(message)) = read_frame::<FromGateway>(&mut receive).await {
+                heard.notify_one();
                 let (at, in_use) = match message {
                     FromGateway::Listening { at, in_use } => (at, in_use),
                     FromGateway::Occupied(ports) => {
@@ -388,14 +420,15 @@ impl Gateway {
             let overlay_subnet = local.map(|node| node.subnet);
             bridge.mark_unchanged();
             dns_redirect.mark_unchanged();
-            let mut listeners = self.desired_dns_listeners(
-                &latest,
-                &allocated.borrow_and_update(),
-                &advertised_address.borrow_and_update().ip,
-            );
+            // The agent detects its address only when it has reached a master.
+            let detected = advertised_address.borrow_and_update().ip.parse().ok();
+            let node_ip =
+                detected.or_else(|| local?.ip).or_else(|| address_by_name(&latest, &self.name));
+            let mut listeners =
+                self.desired_dns_listeners(&latest, &allocated.borrow_and_update(), node_ip);
             sent_table = Some(latest);
             let host_config = self.host_config(
-                &advertised_address.borrow(),
+                node_ip,
                 &allocated.borrow(),
                 &published.borrow_and_update(),
                 identity,
@@ -427,13 +460,16 @@ impl Gateway {
                 Ok(()) = allocated.changed() => {}
                 Ok(()) = published.changed() => {}
                 Ok(()) = discoveries.changed() => {}
+                _ = probes.tick() => {
+                    write_frame(&mut send, &ToGateway::Counts).await.map_err(io::Error::other)?;
+                }
             }
         }
     }
 
     fn host_config(
         &self,
-        advertised_address: &AdvertisedAddress,
+        node_ip: Option<IpAddr>,
         allocated: &Allocated,
         published: &PortMaps,
         identity: OverlayIdentity,
@@ -449,7 +485,7 @@ impl Gateway {
             services: (self.services != ServiceAccess::Off).then(|| self.nft_table.clone()),
             open_to: self.services.into(),
             route_only: self.services == ServiceAccess::Route,
-            reach: advertised_address.ip.parse().ok(),
+            reach: node_ip,
             bridge: *self.bridge.borrow(),
             published: published.collect(),
             task_ports: allocated,
@@ -515,6 +551,12 @@ pub(crate) async fn request(run_dir: &Path, message: &ToGateway) -> Option<FromG
     read_frame(&mut stream).await.ok()?
 }
 
+/// Returns the address of the agent with this name, unless several agents have it.
+fn address_by_name(table: &ServiceTable, name: &str) -> Option<IpAddr> {
+    let mut agents = table.nodes.iter().filter(|node| node.agent && node.name == name);
+    agents.next().filter(|_| agents.next().is_none()).map(|node| node.ip)
+}
+
 /// Converts a name into a valid nftables identifier.
 fn nft_identifier(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
@@ -573,6 +615,7 @@ mod tests {
     pub(super) fn gateway_in(directory: &Path) -> Gateway {
         let key = NodeKey::generate().expect("a key");
         Gateway::new(
+            "pi".into(),
             directory.into(),
             (DnsAccess::Network, ServiceAccess::Network),
             String::new(),

@@ -9,6 +9,7 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, UdpSocket};
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// The node's address in its network.
 const ADDRESS: &str = "10.97.0.1";
@@ -168,6 +169,19 @@ fn apps_are_found_by_their_names() {
     eventually("the names", || resolves_in_container(&node).then_some(()));
     assert!(node.down().status.success());
     assert_eq!(gateways(&node), [0; 0], "nothing is left");
+}
+
+#[e2e]
+fn a_gateway_that_stops_responding_is_replaced() {
+    let mut node = with_lan(Node::builder().prepare());
+    node.set_timer("gateway-probe", Duration::from_secs(1));
+    node.up();
+    let resolves = || has_address(&query(&node, "a", "leader.mesos", ADDRESS)).then_some(());
+    eventually("the leader's name", resolves);
+    let [frozen]: [i32; 1] = eventually("one gateway", || gateways(&node).try_into().ok());
+    kill(Pid::from_raw(frozen), Signal::SIGSTOP).expect("the process is running");
+    eventually("the end of the gateway", || (!gateways(&node).contains(&frozen)).then_some(()));
+    eventually("the leader's name from the next gateway", resolves);
 }
 
 /// Starts a node that has its own `/etc/resolv.conf`, and returns that file too.

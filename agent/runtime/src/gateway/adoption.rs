@@ -3,20 +3,25 @@
 //! The cache of a killed agent can be older than they are. Without a master, the running gateway
 //! has the only current copy, which its replacement needs.
 
-use super::{Gateway, NumberedTable, START_TIMEOUT, request};
+use super::{Gateway, NumberedTable};
+use bramble_net::{read_frame, write_frame};
 use bramble_protocol::gateway::{FromGateway, HandoverState, ToGateway};
-use tokio::time::timeout;
+use std::io;
+use tokio::net::UnixStream;
 
 impl Gateway {
-    /// Asks the running gateway for its state, if this agent has only its cache.
-    pub(super) async fn adopt_running_state(&self) {
+    /// Asks the gateway on a new connection for its state, if this agent has only its cache.
+    pub(super) async fn adopt_running_state(&self, stream: &mut UnixStream) -> io::Result<()> {
         if self.table.borrow().number != 0 {
-            return;
+            return Ok(());
         }
-        match timeout(START_TIMEOUT, request(&self.run_dir, &ToGateway::State)).await {
-            Ok(Some(FromGateway::HandoverState(state))) => self.adopt(*state),
-            _ => tracing::warn!("the gateway did not report its service table, using the cache"),
-        }
+        write_frame(stream, &ToGateway::State).await.map_err(io::Error::other)?;
+        let response = read_frame(stream).await.map_err(io::Error::other)?;
+        let Some(FromGateway::HandoverState(state)) = response else {
+            return Err(io::ErrorKind::ConnectionReset.into());
+        };
+        self.adopt(*state);
+        Ok(())
     }
 
     fn adopt(&self, state: HandoverState) {

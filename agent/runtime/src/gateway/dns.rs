@@ -64,7 +64,7 @@ impl Gateway {
         &self,
         table: &ServiceTable,
         allocated: &Allocated,
-        advertised_ip: &str,
+        node_ip: Option<IpAddr>,
     ) -> Vec<DnsListener> {
         let claim = if allocated.ports.contains(&DNS_PORT) {
             PortClaim::HostPort
@@ -74,7 +74,7 @@ impl Gateway {
             PortClaim::None
         };
         let (bridge, redirect) = (*self.bridge.borrow(), *self.dns_redirect.borrow());
-        dns_addresses(self.dns_access, bridge, advertised_ip, claim, redirect)
+        dns_addresses(self.dns_access, bridge, node_ip, claim, redirect)
     }
 
     fn redirect_table(&self) -> String {
@@ -158,7 +158,7 @@ fn has_dns_service_port(table: &ServiceTable) -> bool {
 fn dns_addresses(
     access: DnsAccess,
     bridge: Option<(Ipv4Addr, u8)>,
-    advertised_ip: &str,
+    node_ip: Option<IpAddr>,
     claim: PortClaim,
     redirect: Redirect,
 ) -> Vec<DnsListener> {
@@ -177,7 +177,7 @@ fn dns_addresses(
     if let Some((ip, prefix)) = bridge.filter(|_| is_redirected || !has_host_port) {
         listeners.push(listener(ip.into(), DnsClients::Subnet(prefix), is_redirected));
     }
-    let node_ip = advertised_ip.parse::<IpAddr>().ok().filter(|ip| !ip.is_loopback());
+    let node_ip = node_ip.filter(|ip| !ip.is_loopback());
     if let Some(ip) = node_ip.filter(|_| access == DnsAccess::Network) {
         listeners.push(listener(ip, DnsClients::Anyone, claim != PortClaim::None));
     }
@@ -197,14 +197,15 @@ mod tests {
     /// Lists the listeners. A `*` marks those that serve other hosts.
     fn listeners(access: DnsAccess, ip: &str, claim: PortClaim, redirect: Redirect) -> String {
         let bridge = Some((Ipv4Addr::new(10, 228, 0, 1), 22));
-        let all = dns_addresses(access, bridge, ip, claim, redirect).into_iter().map(|at| {
-            format!(
-                "{}:{}{}",
-                at.ip,
-                at.port,
-                if at.clients == DnsClients::Anyone { "*" } else { "" }
-            )
-        });
+        let all =
+            dns_addresses(access, bridge, ip.parse().ok(), claim, redirect).into_iter().map(|at| {
+                format!(
+                    "{}:{}{}",
+                    at.ip,
+                    at.port,
+                    if at.clients == DnsClients::Anyone { "*" } else { "" }
+                )
+            });
         all.collect::<Vec<_>>().join(" ")
     }
 

@@ -22,6 +22,17 @@ fn gateway_pids(cluster: &Cluster, host: usize) -> Vec<i32> {
     processes_with_argument(&run_dir).into_iter().filter(is_gateway).collect()
 }
 
+/// Waits until a host serves DNS to other hosts, and lists its current address among the agents.
+fn wait_for_own_address_in_dns(cluster: &Cluster, host: usize) {
+    let address = cluster.lab.address(host);
+    cluster.wait_for("DNS on the node's address", || {
+        let output =
+            on_host(cluster, 0, &format!("busybox nslookup -type=a slave.mesos {address}"));
+        let output = String::from_utf8_lossy(&output.stdout);
+        output.split_once("Name:")?.1.contains(address).then_some(())
+    });
+}
+
 #[e2e(slots = 2)]
 fn traffic_continues_without_a_master_across_restarts_renumbering_and_a_wrong_clock() {
     require_programs(&["faketime"]);
@@ -37,6 +48,7 @@ fn traffic_continues_without_a_master_across_restarts_renumbering_and_a_wrong_cl
     let db = tasks(&cluster, "/db", 2);
     let pair = [&db[&1], &db[&2]];
     wait_connected(&cluster, pair);
+    wait_for_own_address_in_dns(&cluster, 1);
 
     cluster.lab.kill(0);
     cluster.lab.kill(1);
@@ -47,6 +59,7 @@ fn traffic_continues_without_a_master_across_restarts_renumbering_and_a_wrong_cl
     throughout(OBSERVATION_PERIOD, "traffic while bramble is stopped", works);
     cluster.lab.start([1, 2]);
     throughout(OBSERVATION_PERIOD, "traffic while bramble starts", works);
+    wait_for_own_address_in_dns(&cluster, 1);
 
     let since = Instant::now();
     cluster.lab.renumber(2);
