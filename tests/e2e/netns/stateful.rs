@@ -1,7 +1,7 @@
 //! Apps with persistent volumes keep running without a master, and never start on empty data.
 
 use crate::netns::cluster::{Cluster, hosts, sleep_app};
-use bramble_tests::{BusyboxImage, e2e, eventually, throughout};
+use bramble_tests::{BusyboxImage, e2e, eventually, throughout, volume_app};
 use nix::sys::signal::Signal;
 use serde_json::json;
 use std::time::Duration;
@@ -67,6 +67,31 @@ fn a_database_runs_and_boots_without_a_quorum() {
     let unconfirmed = node.bramble(&["rm-node", "master2"]);
     let warning = String::from_utf8_lossy(&unconfirmed.stderr);
     assert!(!unconfirmed.status.success() && warning.contains("db#data#"), "{warning}");
+}
+
+#[e2e(slots = 2)]
+fn a_node_with_a_new_identity_takes_over_its_volume_when_the_old_one_is_removed() {
+    let mut cluster = Cluster::form(1, 1);
+    let mut app = volume_app("db", "rows", "exec sleep 77106");
+    app["constraints"] = json!([["hostname", "CLUSTER", "agent1"]]);
+    cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
+    cluster.lab.node(0).shell("db", "echo kept > data/file");
+    let old = cluster.lab.node(0).get("/v1/bramble/agents/agent1");
+    let (old, token) = (old["id"].as_str().expect("an id"), cluster.token());
+    cluster.lab.node_mut(1).down();
+    cluster.lab.node(1).offline(&["reset-identity", "--yes"]);
+    cluster.lab.node_mut(1).spawn_with(&["--token", &token]);
+    let master = cluster.lab.node(0);
+    eventually("the data on the new node", || {
+        master.succeeds(&["volume", "ls"]).contains("orphaned").then_some(())
+    });
+
+    let ambiguous = master.fails(&["node", "rm", "agent1", "--yes"]);
+    assert!(!ambiguous.contains("rows"), "{ambiguous}");
+    let warning = master.fails(&["node", "rm", old]);
+    assert!(warning.contains("rows") && warning.contains("takes over these volumes"), "{warning}");
+    master.succeeds(&["node", "rm", old, "--yes"]);
+    assert_eq!(master.shell("db", "cat data/file"), "kept\n");
 }
 
 #[e2e(slots = 2)]

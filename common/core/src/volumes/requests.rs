@@ -101,8 +101,10 @@ pub fn promotion_before_removal(
     if copy.better_absent_replica(state, id, volume, reports).is_some() {
         return None;
     }
+    // The owner's disk has rejoined with a new identity, perhaps before the owner counts as lost.
+    let is_owners_data = copy.data.primary && copy.data.epoch == volume.epoch;
     // The old data of a plain volume on another node is no substitute for that on this one.
-    (volume.needs_btrfs() || !is_working(state, reports, id, volume))
+    (is_owners_data || volume.needs_btrfs() || !is_working(state, reports, id, volume))
         .then(|| copy.promotion(id, volume))
 }
 

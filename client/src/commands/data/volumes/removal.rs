@@ -120,6 +120,11 @@ impl NodeVolumes {
     /// Prints what happens to each volume of a node, which is given by name or ID prefix. With `force`,
     /// no volume moves.
     pub async fn report(client: &Client, node: &str, force: bool) -> Result<Self> {
+        let agents = client.call(op::ListAgents::new()).await?.parse()?;
+        // The master refuses a name that several nodes have, and lists their IDs.
+        if agents.iter().filter(|agent| agent.name == node).count() > 1 {
+            return Ok(Self { movable: Vec::new() });
+        }
         let mut volumes = client.call(op::ListVolumes::new()).await?.parse()?;
         for volume in &volumes {
             let kept = volume.snapshots.iter().filter(|snapshot| snapshot.kind != "scheduled");
@@ -135,7 +140,6 @@ impl NodeVolumes {
                 );
             }
         }
-        let agents = client.call(op::ListAgents::new()).await?.parse()?;
         let by_id = agents
             .iter()
             .find(|agent| agent.id.starts_with(node))
@@ -176,6 +180,12 @@ impl NodeVolumes {
                  have a backup, and otherwise restart on other nodes with empty volumes:\n{}",
                 table(abandoned).render().trim_end()
             );
+            if by_id.is_some() && !is_unique {
+                note!(
+                    "If the other node named {name} has this disk, as it does after `bramble reset-identity`, it takes \
+                     over these volumes with their data instead"
+                );
+            }
         }
         Ok(Self { movable })
     }
