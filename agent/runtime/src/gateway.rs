@@ -97,7 +97,7 @@ struct NumberedTable {
     number: u64,
 }
 
-/// What the agent has received from leaders.
+/// The state of the updates from the leader.
 struct Received {
     /// The table to which the leader's next update applies. The leader knows it by its digest, so
     /// a table adopted from the gateway must not replace it.
