@@ -184,6 +184,7 @@ pub struct Network {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TaskFailure {
+    pub task_id: String,
     pub slave_id: String,
     pub version: String,
     pub state: String,

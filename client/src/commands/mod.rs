@@ -9,6 +9,7 @@ mod cluster;
 mod data;
 mod deployment;
 mod diagnostics;
+mod launch_retries;
 mod listings;
 mod node;
 mod os;

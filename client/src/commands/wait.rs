@@ -4,12 +4,11 @@ use crate::api::marathon::{App, DeploymentResult, Task, TaskFailure};
 use crate::api::{ApiResponse, Client, ClientError};
 use crate::commands::args::GlobalArgs;
 use crate::commands::args::seconds;
+use crate::commands::launch_retries::{LaunchRetries, has_run};
 use crate::commands::stranded::{self, Stranded};
 use crate::output::{self, escape_line, print_json};
 use anyhow::{Result, bail};
-use bramble_core::model::{
-    ExitReason, LABEL_LIFECYCLE, LABEL_ON_UNHEALTHY, LABEL_READY_WHEN, LABEL_RESTART,
-};
+use bramble_core::model::{LABEL_LIFECYCLE, LABEL_ON_UNHEALTHY, LABEL_READY_WHEN, LABEL_RESTART};
 use bramble_protocol::native::{DeploymentView, ObstacleView, RollbackView, RolloutView};
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
@@ -132,6 +131,7 @@ pub(crate) async fn wait_for_deployment(
     let mut unschedulable_since: Option<Instant> = None;
     let mut exited = BTreeSet::new();
     let mut blocking = BTreeSet::new();
+    let mut retries = LaunchRetries::default();
     let mut finished_since: Option<Instant> = None;
     // Drawn only if standard error is a terminal, and cleared when it is dropped.
     let spinner = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
@@ -166,7 +166,10 @@ pub(crate) async fn wait_for_deployment(
             // If nothing changed, earlier failures of the current version count too.
             let since =
                 if finished && shortfall.is_some() { status.version.as_str() } else { version };
-            if let Some(failure) = new_failure(status, since) {
+            let is_earlier = deployment.is_empty() || new_failure(status, version).is_none();
+            if let Some(failure) = new_failure(status, since)
+                && !(is_earlier && retries.follows(client, status, failure).await)
+            {
                 if only_starts
                     && status.labels.contains_key(LABEL_LIFECYCLE)
                     && has_run(client, &status.id).await
@@ -256,22 +259,6 @@ fn needs_only_start(app: &App, all: &[Option<App>], until: Until) -> bool {
         Until::Depended => start_suffices,
         Until::Settled | Until::Healthy | Until::Stopped => false,
     }
-}
-
-/// Returns whether an app's last task failed after its program had started.
-async fn has_run(client: &Client, id: &str) -> bool {
-    let exits = client
-        .call(op::ListExitedTasks::new())
-        .await
-        .ok()
-        .and_then(|response| response.parse().ok());
-    let last = exits.into_iter().flatten().rfind(|exit| exit.app == id);
-    last.is_some_and(|exit| {
-        matches!(
-            exit.reason,
-            Some(ExitReason::Exited | ExitReason::Signaled | ExitReason::OutOfMemory)
-        )
-    })
 }
 
 /// Returns why a task is unhealthy, if nothing is going to replace it.

@@ -129,6 +129,23 @@ fn root_binds_exactly_the_projects_paths_and_backups_include_them() {
 }
 
 #[e2e(seconds = 20)]
+fn up_launches_a_service_again_after_its_path_has_returned() {
+    let node = started("n1");
+    let directory = shop(&node);
+    succeed(compose(&node, &directory, &["up", "-d"]));
+    let (file, aside) = (directory.join("state.db"), directory.join("aside"));
+    std::fs::rename(&file, &aside).unwrap();
+    node.api("DELETE", "/v2/apps/shop/web/tasks", None).expect(200);
+    eventually("a launch delay that outlasts the next command", || {
+        let queue = node.get("/v2/queue");
+        (queue["queue"][0]["delay"]["timeLeftSeconds"].as_u64()? >= 3).then_some(())
+    });
+    std::fs::rename(&aside, &file).unwrap();
+    succeed(compose(&node, &directory, &["up", "-d"]));
+    assert_eq!(node.shell("shop/web", "cat /state.db"), "local ");
+}
+
+#[e2e(seconds = 20)]
 fn the_command_in_the_error_removes_all_obstacles() {
     let node = started("n1");
     node.succeeds(&["run", "-d", "--init", "--name", "bystander", "app"]);
