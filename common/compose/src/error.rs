@@ -75,7 +75,8 @@ pub enum Refusal {
     )]
     DataElsewhere { app: String, host_use: String, node: String, volume: String, owner: String },
     #[error(
-        "the project binds local paths, so it must be deployed as root on {0}, or edited in the web UI"
+        "the project binds local paths, so it must be deployed as root on {0}, or edited in the web UI. If \
+         another node has replaced that one, run `bramble node replace` first"
     )]
     BoundElsewhere(String),
     #[error(

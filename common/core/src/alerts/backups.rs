@@ -1,7 +1,7 @@
 //! The alerts about scheduled backups.
 
 use super::{Alert, AlertKind, AlertSubject};
-use crate::model::{DataItem, State, Time};
+use crate::model::{DataItem, HostDirectory, Offer, State, Time};
 
 pub(super) fn alert(state: &State, now: Time) -> Option<Alert> {
     let backups = state.backups.as_ref()?;
@@ -32,26 +32,30 @@ pub(super) fn alert(state: &State, now: Time) -> Option<Alert> {
 }
 
 /// Returns an alert for each path for which apps wait.
-pub(super) fn awaited_paths(state: &State) -> impl Iterator<Item = Alert> {
+pub(super) fn awaited_paths(state: &State, offers: &[Offer]) -> impl Iterator<Item = Alert> {
     state.awaited_paths().filter(|path| state.apps_mounting(path).next().is_some()).map(|path| {
         let item = DataItem::Path(path.clone());
         AlertSubject::Cluster.alert(
             AlertKind::VolumeUnavailable,
             format!("{item} waits for its data from a backup"),
-            restore_remedy(state, &item),
+            namesake_remedy(state, offers, path).unwrap_or_else(|| restore_remedy(state, &item)),
         )
     })
 }
 
+/// Advises removing a new node that has the name of the node with the path. The latter must be
+/// connected: after `reset-identity`, it counts as reachable for a while, but the new node has its disk.
+fn namesake_remedy(state: &State, offers: &[Offer], path: &HostDirectory) -> Option<String> {
+    let holder = state.item_record(&DataItem::Path(path.clone())).intact_on?;
+    offers.iter().find(|offer| offer.agent_id == holder)?;
+    let new = state.agents_awaiting(path).next()?;
+    Some(format!(
+        "two nodes have that name, and the older one has the data. Remove the other with `bramble node rm {new}`"
+    ))
+}
+
 pub(super) fn restore_remedy(state: &State, item: &DataItem) -> String {
     let (record, flag) = (state.item_record(item), item.flag());
-    if record.intact_on.as_ref().is_some_and(|holder| state.is_reachable(holder))
-        && let Some(new) = item.path().and_then(|path| state.agents_awaiting(path).next())
-    {
-        return format!(
-            "two nodes have that name, and the older one has the data. Remove the other with `bramble node rm {new}`"
-        );
-    }
     let is_pinned_to = |node: &&str| {
         let volume = state.volume_named(&item.to_string()).map(|(id, _)| id);
         state.volume_group(volume).1.iter().any(|user| user.app.pinned_node() == Some(node))
@@ -66,7 +70,14 @@ pub(super) fn restore_remedy(state: &State, item: &DataItem) -> String {
         None if state.backups.is_none() => " DIRECTORY".into(),
         _ => String::new(),
     };
-    format!(
-        "run `bramble restore {flag}{source}`. To start without that data, run `bramble restore {flag} --skip-data`"
-    )
+    let (restore, skip) = (
+        format!("`bramble restore {flag}{source}`"),
+        format!("`bramble restore {flag} --skip-data`"),
+    );
+    match item {
+        DataItem::Volume(_) => format!("run {restore}. To start without that data, run {skip}"),
+        DataItem::Path(_) => format!(
+            "if its files are lost, run {restore}. To keep the path as it is now, as after `bramble reset-identity`, run {skip}"
+        ),
+    }
 }

@@ -23,7 +23,16 @@ pub(super) fn alerts(state: &State, offers: &[Offer]) -> Vec<Alert> {
     let without_addresses = if has_networks { state.agents_without_addresses() } else { [].into() };
     for (id, agent) in &state.agents {
         let node = AlertSubject::node(state, id);
-        let remedy = "check its power and network";
+        let remedy = || {
+            let has_successor = state.successor_of(id).is_some_and(|new| offers.contains_key(&new));
+            let rejoined = has_successor.then(|| {
+                format!(
+                    "a new node has its name. If that is the same host after `bramble reset-identity`, run `bramble node rm {id}`, \
+                     and it takes over the volumes on its disk. Otherwise, "
+                )
+            });
+            rejoined.unwrap_or_default() + "check its power and network"
+        };
         match offers.get(id) {
             _ if !agent.reachable => {
                 // A reinstalled node has the name of its predecessor.
@@ -33,13 +42,14 @@ pub(super) fn alerts(state: &State, offers: &[Offer]) -> Vec<Alert> {
                     .any(|(other_id, other)| other_id != id && other.name == agent.name);
                 let argument = if is_ambiguous { id.as_str() } else { &agent.name };
                 let remedy = format!(
-                    "{remedy}; if its disk is lost: bramble node replace {argument} NEW; to remove it permanently: bramble node rm {argument}"
+                    "{}; if its disk is lost: bramble node replace {argument} NEW; to remove it permanently: bramble node rm {argument}",
+                    remedy()
                 );
                 alerts.push(node.alert(Kind::NodeUnreachable, "node is unreachable", remedy));
             }
             None => {
                 let what = "node is not connected to the leader";
-                alerts.push(node.alert(Kind::NodeDisconnected, what, remedy));
+                alerts.push(node.alert(Kind::NodeDisconnected, what, remedy()));
             }
             Some(offer) => {
                 alerts.extend(vitals_alerts(&node, &offer.vitals, &[]));

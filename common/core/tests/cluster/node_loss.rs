@@ -2,6 +2,7 @@
 
 use crate::backups::cluster;
 use crate::harness::*;
+use bramble_core::alerts::derived_alerts;
 use bramble_core::backup::{CopyMethod, plan_backup};
 use bramble_core::command::{AppChange, BackupChange, Command};
 use bramble_core::deploy::{Holdings, last_copies, missing_copies};
@@ -197,6 +198,24 @@ fn a_path_waits_only_on_the_node_that_lacks_it() {
         cluster.remove_node(removed);
         assert_eq!(cluster.state.item_record(&item).awaits_restore, still_waits);
     }
+}
+
+#[test]
+fn the_removal_of_a_new_node_is_advised_only_while_the_old_one_is_connected() {
+    let mut cluster = cluster(&["a", "b"]);
+    bind(&mut cluster, "/old");
+    record_backup(&mut cluster, true);
+    join_namesake(&mut cluster);
+    let advised = |offers: &[Offer]| {
+        let alerts = derived_alerts(&cluster.state, offers, Time(cluster.clock).into());
+        ["new", "a"].map(|id| {
+            alerts.iter().any(|alert| alert.remedy.contains(&format!("`bramble node rm {id}`")))
+        })
+    };
+    let mut offers = cluster.offers();
+    assert_eq!(advised(&offers), [true, false]);
+    offers.retain(|offer| offer.agent_id.as_str() != "a");
+    assert_eq!(advised(&offers), [false, true]);
 }
 
 #[test]
