@@ -89,8 +89,10 @@ pub async fn run(config: NodeConfig, yes: bool) -> Result<u8> {
     }
     drop(claim);
     print(&format!(
-        "stopped {stopped} tasks and reset the node's identity. Run `bramble up --token` to \
-         join a cluster\n"
+        "stopped {stopped} tasks and reset the node's identity. To join a cluster, run \
+         `bramble up --token TOKEN`, or `bramble agent --token TOKEN` for an agent\n\
+         if the cluster still lists this node, remove that entry only after the node has rejoined, so that \
+         it keeps its volumes. Projects that bind its paths need `bramble compose up -d` again\n"
     ))?;
     Ok(0)
 }

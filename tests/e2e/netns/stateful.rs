@@ -69,28 +69,63 @@ fn a_database_runs_and_boots_without_a_quorum() {
     assert!(!unconfirmed.status.success() && warning.contains("db#data#"), "{warning}");
 }
 
-#[e2e(slots = 2)]
-fn a_node_with_a_new_identity_takes_over_its_volume_when_the_old_one_is_removed() {
-    let mut cluster = Cluster::form(1, 1);
+/// Gives `agent1`, which has the volume of `db`, a new identity. Returns the ID of the old one.
+fn rejoin_with_a_volume(cluster: &mut Cluster) -> String {
     let mut app = volume_app("db", "rows", "exec sleep 77106");
     app["constraints"] = json!([["hostname", "CLUSTER", "agent1"]]);
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     cluster.lab.node(0).shell("db", "echo kept > data/file");
-    let old = cluster.lab.node(0).get("/v1/bramble/agents/agent1");
-    let (old, token) = (old["id"].as_str().expect("an id"), cluster.token());
+    let (old, token) = (cluster.lab.node(0).get("/v1/bramble/agents/agent1"), cluster.token());
     cluster.lab.node_mut(1).down();
     cluster.lab.node(1).offline(&["reset-identity", "--yes"]);
     cluster.lab.node_mut(1).spawn_with(&["--token", &token]);
-    let master = cluster.lab.node(0);
-    eventually("the data on the new node", || {
-        master.succeeds(&["volume", "ls"]).contains("orphaned").then_some(())
-    });
+    await_rejoined_data(cluster, true);
+    old["id"].as_str().expect("an id").into()
+}
 
+fn await_rejoined_data(cluster: &Cluster, is_reported: bool) {
+    eventually("a change of the new node's report", || {
+        let volume = cluster.lab.node(0).get("/v1/bramble/volumes/rows");
+        ((volume["rejoinedHost"] == "agent1") == is_reported).then_some(())
+    });
+}
+
+#[e2e(slots = 2)]
+fn a_node_with_a_new_identity_takes_over_its_volume_when_the_old_one_is_removed() {
+    let mut cluster = Cluster::form(1, 1);
+    let old = &rejoin_with_a_volume(&mut cluster);
+    let master = cluster.lab.node(0);
     let ambiguous = master.fails(&["node", "rm", "agent1", "--yes"]);
     assert!(!ambiguous.contains("rows"), "{ambiguous}");
-    let warning = master.fails(&["node", "rm", old]);
-    assert!(warning.contains("rows") && warning.contains("takes over these volumes"), "{warning}");
+    let plan = master.fails(&["node", "rm", old]);
+    assert!(plan.contains("rows continues with its data") && !plan.contains("empty"), "{plan}");
     master.succeeds(&["node", "rm", old, "--yes"]);
+    assert_eq!(master.shell("db", "cat data/file"), "kept\n");
+}
+
+#[e2e(slots = 2)]
+fn the_data_of_a_rejoined_node_is_neither_abandoned_nor_replaced() {
+    let hosts = hosts(1, 1).into_iter().map(|host| host.arg("--agent-timeout=10s"));
+    let mut cluster = Cluster::form_with_hosts(hosts.collect(), 1);
+    let old = &rejoin_with_a_volume(&mut cluster);
+    let master = cluster.lab.node(0);
+    let advice = format!("run `bramble node rm {old}`");
+    eventually("the advice for the node and for its volume", || {
+        let alerts = master.get("/v1/bramble/status")["attention"].to_string();
+        (alerts.matches(&advice).count() == 2).then_some(())
+    });
+    let refusal = master.fails(&["node", "replace", old, "--yes"]);
+    assert!(refusal.contains(&advice), "{refusal}");
+
+    cluster.lab.node_mut(1).down();
+    await_rejoined_data(&cluster, false);
+    let refusal = cluster.lab.node(0).fails(&["node", "rm", old, "--yes"]);
+    assert!(refusal.contains("has not reported"), "{refusal}");
+    cluster.lab.node_mut(1).spawn_with(&[]);
+    let master = cluster.lab.node(0);
+    eventually("the removal", || {
+        master.bramble(&["node", "rm", old, "--yes"]).status.success().then_some(())
+    });
     assert_eq!(master.shell("db", "cat data/file"), "kept\n");
 }
 

@@ -24,7 +24,7 @@ pub struct RemoveArgs {
     #[arg(long)]
     yes: bool,
     /// Do not move replicated volumes first, and lose the writes since their last copy. Give up loaded
-    /// images that no other node can take
+    /// images that no other node can take. Do not require a report from a newer node with the same name
     #[arg(long)]
     force: bool,
     /// The node or its disk may be in other hands. Also replace the HTTPS CA and ACME certificates, and
@@ -138,10 +138,7 @@ fn render_removal(removed: &RemovedNode) -> String {
 /// Prompts for confirmation. Fails without a terminal.
 fn confirm(node: &str) -> Result<bool> {
     if !std::io::stdin().is_terminal() {
-        bail!(
-            "removing {node} stops its tasks and abandons its volumes. Rerun with --yes to \
-             confirm"
-        );
+        bail!("removing {node} stops its tasks. Rerun with --yes to confirm");
     }
     let mut out = std::io::stdout();
     write!(out, "Remove {node} and stop its tasks? [y/N] ")?;

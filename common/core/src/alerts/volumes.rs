@@ -5,7 +5,9 @@ use crate::model::{
     AgentId, DataItem, ReplicaState, SnapshotId, SnapshotKind, State, Time, VolumeFault, VolumeId,
     VolumeRecord, VolumeReports,
 };
-use crate::volumes::{NO_COPY, failover_blocker, fault_of, orphans, report_of, substitutes};
+use crate::volumes::{
+    NO_COPY, failover_blocker, fault_of, orphans, rejoined_owner, report_of, substitutes,
+};
 
 /// The leader's view of the volumes.
 #[derive(Clone, Copy)]
@@ -26,7 +28,7 @@ impl VolumeFacts<'_> {
             AlertSubject::Volume(name.into()).alert(
                 Kind::VolumeDiverged,
                 format!("{} has orphaned data of an earlier volume with this name", self.state.agent_name(node)),
-                format!("save it with `bramble volume export '{id}'`, or delete it with `bramble volume rm '{id}'`"),
+                format!("save it with `bramble volume export '{id}'`, which `bramble volume import` can read. Then delete it with `bramble volume rm '{id}'`"),
             )
         });
         recorded.chain(namesakes).collect()
@@ -122,6 +124,11 @@ impl VolumeFacts<'_> {
                 remedy,
             ));
         }
+        if let Some(old) = volume.node.as_ref().filter(|owner| !state.is_reachable(owner))
+            && let Some(new) = rejoined_owner(reports, id, volume)
+        {
+            return Some(rejoin(state, &volume.name, old, new));
+        }
         let owner =
             volume.node.as_ref().filter(|_| volume.provisioned && volume.replication.is_some())?;
         let (name, host) = (&volume.name, state.agent_name(owner));
@@ -162,6 +169,15 @@ impl VolumeFacts<'_> {
         };
         Some(AlertSubject::Volume(name.clone()).alert(Kind::VolumeUnavailable, what, remedy))
     }
+}
+
+fn rejoin(state: &State, name: &str, old: &AgentId, new: &AgentId) -> Alert {
+    let (owner, host) = (state.agent_name(old), state.agent_name(new));
+    AlertSubject::Volume(name.into()).alert(
+        Kind::VolumeUnavailable,
+        format!("its owner {owner} is unreachable, and the node {host} has joined with that disk"),
+        format!("unless that disk is a clone, run `bramble node rm {old}` to continue with it"),
+    )
 }
 
 fn reversion(state: &State, id: &VolumeId, name: &str, host: &str) -> Alert {

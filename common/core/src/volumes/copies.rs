@@ -96,6 +96,18 @@ pub(crate) fn substitutes<'a>(
     all
 }
 
+/// Returns the node that has the live data of a volume whose owner does not report it. That is the
+/// owner's disk under a new identity, or a clone of it.
+pub fn rejoined_owner<'a>(
+    reports: &'a VolumeReports,
+    id: &VolumeId,
+    volume: &VolumeRecord,
+) -> Option<&'a AgentId> {
+    volume.node.as_ref().filter(|owner| report_of(reports, owner, id).is_none())?;
+    let copy = *substitutes(reports, id, volume).first()?;
+    (copy.data.primary && copy.data.epoch == volume.epoch).then_some(copy.agent_id)
+}
+
 /// Returns the data of named volumes that has no record and is not being deleted, with its name.
 pub fn orphans<'a>(
     state: &'a State,

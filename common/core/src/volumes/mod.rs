@@ -12,7 +12,7 @@ mod requests;
 mod reversion;
 
 pub(crate) use copies::substitutes;
-pub use copies::{VolumeCopy, copies, orphans, orphans_named};
+pub use copies::{VolumeCopy, copies, orphans, orphans_named, rejoined_owner};
 pub use destination::{best_destination, leaves_with_drain};
 pub(crate) use destination::{check_move, check_storage};
 pub use failover::{FAILOVER_POLL_MS, failover_blocker};

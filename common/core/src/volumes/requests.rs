@@ -1,6 +1,6 @@
 //! The leader's decisions about users' requests for volumes.
 
-use super::{copies, fault_of, report_of, substitutes};
+use super::{copies, fault_of, rejoined_owner, report_of, substitutes};
 use crate::command::{FoundVolume, VolumeChange};
 use crate::model::{
     AgentId, BYTES_PER_MIB, GROWN_FILE_BYTES_MIN, OperationKind, SnapshotId, State, VolumeId,
@@ -101,8 +101,8 @@ pub fn promotion_before_removal(
     if copy.better_absent_replica(state, id, volume, reports).is_some() {
         return None;
     }
-    // The owner's disk has rejoined with a new identity, perhaps before the owner counts as lost.
-    let is_owners_data = copy.data.primary && copy.data.epoch == volume.epoch;
+    // A disk can rejoin before its old identity counts as lost.
+    let is_owners_data = rejoined_owner(reports, id, volume).is_some();
     // The old data of a plain volume on another node is no substitute for that on this one.
     (is_owners_data || volume.needs_btrfs() || !is_working(state, reports, id, volume))
         .then(|| copy.promotion(id, volume))

@@ -57,6 +57,10 @@ pub struct VolumeView {
     /// Whether the volume waits for its data from a backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_restore: bool,
+    /// The node that has joined with the disk of the absent owner. It takes over the volume when the
+    /// owner is removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejoined_host: Option<String>,
     /// When the last complete scheduled backup with this volume began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_backup: Option<String>,

@@ -104,10 +104,11 @@ pub(crate) async fn replace_node(
     let (request, api): (ReplaceRequest, _) = (parse(call, body).await?, call.api());
     let Succession { old, old_id, new } =
         api.store.read(|state| succession(state, &op.agent, request.node.as_deref()))?;
-    if let Some(id) = &old_id
-        && !members::stays_silent(call, id).await
-    {
-        return Err(still_running(&old));
+    if let Some(id) = &old_id {
+        if !members::stays_silent(call, id).await {
+            return Err(still_running(&old));
+        }
+        volumes::require_lost_disk(call, id).await?;
     }
     let date = api.store.date();
     let data = api.store.read(|state| {

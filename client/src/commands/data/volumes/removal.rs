@@ -164,6 +164,10 @@ impl NodeVolumes {
         let (mut movable, mut abandoned) = (Vec::new(), Vec::new());
         for volume in volumes {
             let (name, size) = (volume.display_name(), used(&volume));
+            if let Some(host) = &volume.rejoined_host {
+                note!("volume {name} continues with its data on the rejoined node {host}");
+                continue;
+            }
             match spare_copy(&volume) {
                 None => abandoned.push(volume),
                 // The size is known only while the node responds.
@@ -180,12 +184,6 @@ impl NodeVolumes {
                  have a backup, and otherwise restart on other nodes with empty volumes:\n{}",
                 table(abandoned).render().trim_end()
             );
-            if by_id.is_some() && !is_unique {
-                note!(
-                    "If the other node named {name} has this disk, as it does after `bramble reset-identity`, it takes \
-                     over these volumes with their data instead"
-                );
-            }
         }
         Ok(Self { movable })
     }

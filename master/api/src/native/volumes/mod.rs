@@ -3,6 +3,7 @@
 mod data;
 mod growth;
 mod ownership;
+mod rejoin;
 mod settings;
 mod views;
 
@@ -11,6 +12,7 @@ pub(crate) use data::{
     take_snapshot, update_files, upload,
 };
 pub(crate) use ownership::{cancel, fail_over, move_to, take_from};
+pub(crate) use rejoin::require_lost_disk;
 pub(crate) use settings::{create, remove, update};
 pub(crate) use views::{recorded, views};
 

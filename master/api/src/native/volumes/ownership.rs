@@ -72,7 +72,8 @@ pub(crate) async fn fail_over(
 /// Prepares the removal of a node: each of its volumes goes to the best copy on another node.
 ///
 /// # Errors
-/// Without `force`, the node can still move a volume that would otherwise lose its latest writes.
+/// Without `force`, the node can still move a volume that would otherwise lose its latest writes,
+/// or a newer node with its name has not reported its volumes.
 pub(crate) async fn take_from(
     call: &RequestContext,
     node: &str,
@@ -83,6 +84,11 @@ pub(crate) async fn take_from(
     else {
         return Ok(());
     };
+    if let Err(error) = super::rejoin::await_successor(call, &owner).await
+        && !force
+    {
+        return Err(error);
+    }
     let movable = store.read(|state| {
         book.read(|reports| movable_before_removal(state, reports, &owner).join(", "))
     });

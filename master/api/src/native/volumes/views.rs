@@ -7,7 +7,7 @@ use bramble_core::model::{
     AgentId, AppId, ReplicaState, Reservation, ReservedNode, Snapshot, State, Time, VolumeId,
     VolumeRecord, VolumeReports, newest_copy,
 };
-use bramble_core::volumes::{copies, failover_blocker};
+use bramble_core::volumes::{copies, failover_blocker, rejoined_owner};
 use bramble_protocol::message::{StreamRequest, VolumeSummary};
 use bramble_protocol::native::{
     OperationFailureView, OperationView, ReplicaView, ReplicationView, SnapshotView, VolumeState,
@@ -127,6 +127,7 @@ impl Context<'_> {
         let owner = volume.owner_report(reports, id);
         view.name = Some(volume.name.clone());
         view.awaits_restore = volume.awaits_restore;
+        view.rejoined_host = rejoined_owner(reports, id, volume).map(|new| state.agent_name(new));
         view.last_backup = volume.backed_up_at.map(timestamp::format);
         view.named = volume.instance_of.is_none();
         (view.scope, view.labels) = (volume.scope.clone(), volume.labels.clone());
