@@ -76,7 +76,7 @@ pub enum Refusal {
     DataElsewhere { app: String, host_use: String, node: String, volume: String, owner: String },
     #[error(
         "the project binds local paths, so it must be deployed as root on {0}, or edited in the web UI. If \
-         another node has replaced that one, run `bramble node replace` first"
+         another node has replaced that one, run `bramble node replace OLD NEW` first"
     )]
     BoundElsewhere(String),
     #[error(

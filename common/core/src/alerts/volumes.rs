@@ -124,7 +124,7 @@ impl VolumeFacts<'_> {
                 remedy,
             ));
         }
-        if let Some(old) = volume.node.as_ref().filter(|owner| !state.is_reachable(owner))
+        if let Some(old) = volume.silent_owner(state, reports, id)
             && let Some(new) = rejoined_owner(reports, id, volume)
         {
             return Some(rejoin(state, &volume.name, old, new));

@@ -22,6 +22,11 @@ impl VolumeCopy<'_> {
         FoundVolume { agent_id: self.agent_id.clone(), data: self.data }
     }
 
+    /// Whether this is the data to which the volume's tasks have written last.
+    fn is_current(&self, volume: &VolumeRecord) -> bool {
+        self.data.primary && self.data.epoch == volume.epoch
+    }
+
     /// Returns a replica that is not connected, but has newer data according to the state.
     pub fn better_absent_replica<'a>(
         &self,
@@ -30,6 +35,9 @@ impl VolumeCopy<'_> {
         volume: &'a VolumeRecord,
         reports: &VolumeReports,
     ) -> Option<&'a AgentId> {
+        if self.is_current(volume) && !self.is_corrupt {
+            return None;
+        }
         let rank = |node: &AgentId| match volume.replica_state(node) {
             Some(ReplicaState::InSync) => 2,
             Some(ReplicaState::Stale) => 1,
@@ -105,7 +113,7 @@ pub fn rejoined_owner<'a>(
 ) -> Option<&'a AgentId> {
     volume.node.as_ref().filter(|owner| report_of(reports, owner, id).is_none())?;
     let copy = *substitutes(reports, id, volume).first()?;
-    (copy.data.primary && copy.data.epoch == volume.epoch).then_some(copy.agent_id)
+    (copy.is_current(volume) && !copy.is_corrupt).then_some(copy.agent_id)
 }
 
 /// Returns the data of named volumes that has no record and is not being deleted, with its name.

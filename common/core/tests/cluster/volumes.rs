@@ -4,7 +4,8 @@ use crate::harness::*;
 use bramble_core::command::{Command, NewVolume, VolumeChange};
 use bramble_core::model::*;
 use bramble_core::volumes::{
-    Observations, failing_copies, manual_failover, movable_before_removal, orphans_named, reconcile,
+    Observations, failing_copies, manual_failover, movable_before_removal, orphans_named,
+    promotion_before_removal, reconcile,
 };
 use bramble_core::what_if::{BestCopy, data_on};
 use std::collections::BTreeMap;
@@ -199,6 +200,24 @@ fn an_old_copy_does_not_outrank_a_replica_that_is_rebooting() {
         copy.better_absent_replica(&cluster.state, &id, volume, &reports),
         Some(&AgentId::new("n2"))
     );
+}
+
+#[test]
+fn the_owners_rejoined_disk_outranks_a_replica_that_is_absent() {
+    let cluster = replicated(None);
+    let (id, volume, new) = (id(&cluster), record(&cluster), AgentId::new("n3"));
+    let mut live = report(None);
+    live.data.as_mut().expect("the report has data").primary = true;
+    let reports = [(new.clone(), [(id.clone(), live)].into())].into();
+    for change in [
+        promotion_before_removal(&cluster.state, &reports, &AgentId::new("n1"), &id),
+        manual_failover(&cluster.state, &reports, (&id, volume), None, true).ok(),
+    ] {
+        assert!(
+            matches!(&change, Some(VolumeChange::Adopt { found, .. }) if found.agent_id == new),
+            "{change:?}"
+        );
+    }
 }
 
 #[test]
