@@ -219,6 +219,17 @@ fn the_removal_of_a_new_node_is_advised_only_while_the_old_one_is_connected() {
 }
 
 #[test]
+fn the_name_of_a_node_never_abbreviates_an_id() {
+    let mut cluster = cluster(&["a", "b", "db"]);
+    cluster.remove_node("db");
+    let matches = [("d", "db01"), ("db", "db01"), ("a", "a001"), ("e", "db01")];
+    assert_eq!(
+        matches.map(|(text, id)| cluster.state.abbreviates(text, id)),
+        [true, false, false, false]
+    );
+}
+
+#[test]
 fn the_paths_of_a_successor_with_the_same_name_are_not_lost() {
     let mut cluster = cluster(&["a", "b"]);
     bind(&mut cluster, "/old");

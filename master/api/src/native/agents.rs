@@ -61,9 +61,12 @@ pub(crate) async fn change(
     one(call, name)
 }
 
-/// Like [`find`], but a name that a reinstalled node shares with its old entry means the one that is reachable.
+/// Like [`find`], but a name that a reinstalled node shares with its old entry means the newest one that is reachable.
 pub(super) fn find_current<'a>(state: &'a State, name: &str) -> Result<&'a Agent, ApiError> {
-    state.agent_named(name).map_or_else(|| find(state, name), Ok)
+    let Some(agent) = state.agent_named(name) else { return find(state, name) };
+    // A node that has just died counts as reachable too.
+    let successor = state.successor_of(&agent.id).and_then(|id| state.agents.get(&id));
+    Ok(successor.filter(|successor| successor.reachable).unwrap_or(agent))
 }
 
 /// Finds an agent by id, name or unique id prefix.
@@ -73,7 +76,7 @@ pub(super) fn find<'a>(state: &'a State, name: &str) -> Result<&'a Agent, ApiErr
     }
     let by_name: Vec<&Agent> = state.agents.values().filter(|a| a.name == name).collect();
     let by_id_prefix =
-        || state.agents.values().filter(|a| a.id.as_str().starts_with(name)).collect();
+        || state.agents.values().filter(|a| state.abbreviates(name, a.id.as_str())).collect();
     let candidates: Vec<&Agent> = if by_name.is_empty() { by_id_prefix() } else { by_name };
     match candidates.as_slice() {
         [] => Err(ApiError::AgentUnknown(name.into())),

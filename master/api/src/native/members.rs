@@ -65,7 +65,10 @@ pub(crate) async fn remove_node(
 pub(crate) fn own_removal(call: &RequestContext, target: &RouteMatch) -> Option<RemovedNode> {
     let (api, name) = (call.api(), target.params.first());
     let is_removal = call.method == Method::DELETE && target.resource.path == NODE_PATH;
-    let is_own = || name == call.shared.hostname || api.node_id.as_str().starts_with(name);
+    let is_own = || {
+        name == call.shared.hostname
+            || api.store.read(|state| state.abbreviates(name, api.node_id.as_str()))
+    };
     (is_removal && is_own() && api.dismissal().is_none()).then(|| RemovedNode {
         id: api.node_id.to_string(),
         name: call.shared.hostname.clone(),

@@ -41,7 +41,7 @@ fn succession(state: &State, lost: &str, successor: Option<&str>) -> Result<Succ
     }
     let new = match successor {
         Some(name) => Some(agents::find_current(state, name)?),
-        None => state.agent_named(&old),
+        None => agents::find_current(state, &old).ok(),
     };
     let new = new.filter(|new| new.reachable && !state.is_draining(&new.id)).cloned().ok_or_else(|| {
         invalid("node", format!("must name the node that replaces {old}, which must be reachable and not drained"))

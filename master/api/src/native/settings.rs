@@ -117,8 +117,11 @@ pub(crate) async fn test_notifications(call: &RequestContext) -> Result<Reply, A
 /// Settings are stored by name. This also accepts an abbreviated ID.
 fn node_name<'a>(state: &'a State, text: &str) -> Option<&'a str> {
     let named = state.nodes.values().find(|node| node.name == text);
-    let mut by_id =
-        state.nodes.iter().filter(|(id, _)| id.as_str().starts_with(text)).map(|(_, node)| node);
+    let mut by_id = state
+        .nodes
+        .iter()
+        .filter(|(id, _)| state.abbreviates(text, id.as_str()))
+        .map(|(_, node)| node);
     Some(&named.or_else(|| by_id.next().filter(|_| by_id.next().is_none()))?.name)
 }
 

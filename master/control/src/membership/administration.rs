@@ -197,7 +197,9 @@ impl Administration {
         let matching = names.iter().filter(|(_, node_name)| *node_name == name).map(|(id, _)| id);
         let mut candidates: Vec<&NodeId> = matching.collect();
         if candidates.is_empty() {
-            candidates = names.keys().filter(|id| id.as_str().starts_with(name)).collect();
+            let is_meant =
+                |id: &&NodeId| self.store.read(|state| state.abbreviates(name, id.as_str()));
+            candidates = names.keys().filter(is_meant).collect();
         }
         match candidates.as_slice() {
             [] => Err(AdministrationError::Unknown(name.into())),

@@ -125,12 +125,24 @@ impl NodeVolumes {
         if agents.iter().filter(|agent| agent.name == node).count() > 1 {
             return Ok(Self { movable: Vec::new() });
         }
+        let agent = match client.call(op::GetAgent::new(node)).await {
+            // A master without an agent, or a node that is already removed.
+            Err(error) if error.status() == Some(http::StatusCode::NOT_FOUND) => {
+                return Ok(Self { movable: Vec::new() });
+            }
+            found => found?.parse()?,
+        };
+        let name = agent.name.as_str();
+        if name != node {
+            note!("{node} is the ID of the node {name}");
+        }
+        // Paths and snapshots may be on the other node with that name.
+        let is_unique = agents.iter().filter(|other| other.name == name).count() == 1;
         let mut volumes = client.call(op::ListVolumes::new()).await?.parse()?;
-        for volume in &volumes {
+        for volume in volumes.iter().filter(|volume| volume.rejoined_host.is_none()) {
             let kept = volume.snapshots.iter().filter(|snapshot| snapshot.kind != "scheduled");
-            let is_node = |host: &String| {
-                host == node || (*host == volume.host && volume.agent_id.starts_with(node))
-            };
+            let is_node =
+                |host: &String| host == name && (is_unique || volume.agent_id == agent.id);
             for snapshot in kept.filter(|snapshot| snapshot.hosts.iter().all(is_node)) {
                 note!(
                     "the {} snapshot {} of volume {} is only on {node}, and leaves with it",
@@ -140,13 +152,6 @@ impl NodeVolumes {
                 );
             }
         }
-        let by_id = agents
-            .iter()
-            .find(|agent| agent.id.starts_with(node))
-            .filter(|_| agents.iter().all(|agent| agent.name != node));
-        let name = by_id.map_or(node, |agent| &agent.name);
-        // The paths may be on the other node with that name.
-        let is_unique = agents.iter().filter(|agent| agent.name == name).count() == 1;
         let mut items = client.data_items().await?.items;
         items.retain(|view| is_unique && view.item.path().is_some_and(|host| host.node == name));
         for view in items {
@@ -155,12 +160,8 @@ impl NodeVolumes {
                 view.item
             );
         }
-        let by_name = volumes.iter().any(|volume| volume.host == node);
-        volumes.retain(|volume| {
-            let is_on_node =
-                if by_name { volume.host == node } else { volume.agent_id.starts_with(node) };
-            is_on_node && (volume.app.is_some() || volume.named)
-        });
+        volumes
+            .retain(|volume| volume.agent_id == agent.id && (volume.app.is_some() || volume.named));
         let (mut movable, mut abandoned) = (Vec::new(), Vec::new());
         for volume in volumes {
             let (name, size) = (volume.display_name(), used(&volume));

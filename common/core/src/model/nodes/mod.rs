@@ -3,6 +3,7 @@
 pub(super) mod agent;
 pub(super) mod drain;
 pub(super) mod host_alert;
+mod lookup;
 pub(super) mod node;
 pub(super) mod offer;
 pub(super) mod restriction;

@@ -349,23 +349,6 @@ impl State {
         self.agents.get(agent_id).map_or_else(|| agent_id.to_string(), |agent| agent.name.clone())
     }
 
-    /// Returns the agent with a name. A reinstalled node leaves its old entry behind, so a reachable one comes first.
-    pub fn agent_named(&self, name: &str) -> Option<&crate::model::Agent> {
-        self.agents.values().filter(|agent| agent.name == name).max_by_key(|agent| agent.reachable)
-    }
-
-    /// Returns the node that has joined last under the name of this earlier one.
-    pub fn successor_of(&self, agent_id: &AgentId) -> Option<AgentId> {
-        let earlier = self.nodes.get(&crate::model::NodeId::new(agent_id.as_str()))?;
-        let name = &self.agents.get(agent_id)?.name;
-        let namesakes = self.nodes.values().filter(|node| {
-            let agent = self.agents.get(&node.id.agent());
-            node.admitted_at > earlier.admitted_at
-                && agent.map_or(&node.name, |agent| &agent.name) == name
-        });
-        namesakes.max_by_key(|node| node.admitted_at).map(|node| node.id.agent())
-    }
-
     /// Whether an agent may extend the leases of its tasks.
     pub fn grants_lease(&self, agent_id: &AgentId) -> bool {
         let is_fenced = |(_, volume): (_, &VolumeRecord)| {
