@@ -242,7 +242,7 @@ pub(super) fn amounts(resources: &Resources) -> Amounts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bramble_core::model::PortRange;
+    use bramble_core::model::{Node, NodeId, NodeRole, PortRange, Time};
 
     fn agent(id: &str, name: &str) -> Agent {
         Agent {
@@ -278,6 +278,28 @@ mod tests {
             let actual = find(&state, name).map(|a| a.id.to_string()).map_err(|e| e.to_string());
             assert_eq!(actual, expected.map(str::to_string).map_err(str::to_string), "{name}");
         }
+    }
+
+    #[test]
+    fn a_shared_name_means_the_newest_reachable_node() {
+        let mut state = State::default();
+        for (id, joined) in [("1-new", 2), ("2-old", 1)] {
+            let node = Node {
+                id: NodeId::new(id),
+                name: "twin".into(),
+                role: NodeRole::Agent,
+                public_key: Vec::new(),
+                admitted_at: Time(joined),
+            };
+            state.nodes.insert(node.id.clone(), node);
+            state.agents.insert(AgentId::new(id), agent(id, "twin"));
+        }
+        let current = |state: &State| find_current(state, "twin").expect("a node").id.to_string();
+        assert_eq!(current(&state), "1-new");
+        state
+            .agents
+            .insert(AgentId::new("1-new"), Agent { reachable: false, ..agent("1-new", "twin") });
+        assert_eq!(current(&state), "2-old");
     }
 
     #[test]
