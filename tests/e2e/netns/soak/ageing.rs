@@ -27,13 +27,15 @@ const HISTORIES: [(&str, usize); 6] = [
     ("data/sandboxes", 300),
 ];
 /// Files that are written on a timer or rotated, with their greatest size in KiB and in inodes.
-const BOUNDED: [(&str, usize, usize); 6] = [
+const BOUNDED: [(&str, usize, usize); 7] = [
     ("data/master/journal", 17 << 10, 140),
     ("data/master/raft", 128 << 10, 64),
     ("data/master/backups", 8 << 10, 5),
     ("data/agent/ledger", 64 << 10, 64),
     ("data/agent/usage", 1 << 10, 1),
     ("data/agent/services", 1 << 10, 1),
+    // A finished task's record can outlast a round. One leaked record per round exceeds this bound.
+    ("run/ledger", 1 << 10, 12),
 ];
 
 fn start() -> Node {
