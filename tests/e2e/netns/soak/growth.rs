@@ -40,7 +40,8 @@ impl Usage {
         );
         for (suffix, flag) in [("inodes", "--inodes"), ("KiB", "-k")] {
             // A file may disappear during the count.
-            let script = format!("du -sx {flag} data/master/* data/agent/* data/* run/* || true");
+            let script =
+                format!("du -sx {flag} data/master/* data/agent/* data/* run/* run || true");
             for (size, path) in
                 sh(node.root(), &script).lines().filter_map(|line| line.split_once('\t'))
             {
