@@ -157,6 +157,14 @@ impl PeerServer {
                 }
                 None => Ok(write_frame(send, &PeerReply::NotUnderstood).await?),
             },
+            (PeerRequest::VolumeHash(request), _) => match &self.local_streams {
+                Some((_, streams)) => Ok(streams
+                    .volumes
+                    .serve_hash(request, send)
+                    .await
+                    .map_err(StreamError::from)?),
+                None => Ok(write_frame(send, &PeerReply::NotUnderstood).await?),
+            },
             (PeerRequest::NewLeader, _) => {
                 if let Some((directory, leader)) = self.directory.get().zip(peer)
                     && is_master

@@ -9,11 +9,10 @@ use bramble_master::backup::{AutomaticBackups, BackupSource, Backups};
 use bramble_master::callers::Callers;
 use bramble_master::consensus::{Consensus, ConsensusConfig, ConsensusError, Members};
 use bramble_master::control::{Control, count_ttls};
-use bramble_master::dispatcher::Dispatcher;
+use bramble_master::dispatcher::{Dispatcher, Terms};
 use bramble_master::events::{self, Hub};
 use bramble_master::journal::Journal;
 use bramble_master::kv::{Replica, Router};
-use bramble_master::leader::LeaderState;
 use bramble_master::leader_loops::LeaderLoops;
 use bramble_master::masters::{self, LeaderRoute, Masters, PeerMasters, Relayed};
 use bramble_master::membership::administration::Administration;
@@ -96,7 +95,7 @@ pub struct MasterConfig {
 pub struct Master {
     store: Arc<Store>,
     consensus: Arc<Consensus>,
-    dispatcher: Arc<Dispatcher>,
+    terms: Arc<Terms>,
     ca: Arc<Authority>,
     peer_server: Arc<PeerServer>,
     provisional: Arc<Provisional>,
@@ -146,7 +145,6 @@ impl Master {
         let stop = CancellationToken::new();
         let leadership = consensus.leadership();
         let directory = config.links.directory().clone();
-        let leader_state = Arc::new(LeaderState::default());
         let vault = Arc::new(Vault::new(&key, store.clone(), propose.clone()));
         let authority = Arc::new(Authority {
             store: store.clone(),
@@ -155,19 +153,26 @@ impl Master {
             bootstrap_keys: config.keys.bootstrap.take(),
             peers: Some(peers.clone()),
         });
-        let dispatcher = Dispatcher::new(
-            store.clone(),
-            propose.clone(),
-            leader_state.clone(),
-            vault.clone(),
-            consensus.clone(),
-            leadership.clone(),
-            directory.clone(),
-        );
-        let dispatcher = dispatcher
-            .with_authority(authority.clone(), callers.clone())
-            .with_journal(journal.clone());
-        let dispatcher = Arc::new(dispatcher.with_links(config.links.clone(), local_id.clone()));
+        let terms = Terms::new(leadership.clone(), {
+            let (authority, consensus, callers) =
+                (authority.clone(), consensus.clone(), callers.clone());
+            let (links, journal, local_id) =
+                (config.links.clone(), journal.clone(), local_id.clone());
+            move || {
+                Dispatcher::new(
+                    authority.store.clone(),
+                    authority.propose.clone(),
+                    Arc::default(),
+                    authority.vault.clone(),
+                    consensus.clone(),
+                    consensus.leadership(),
+                    links.directory().clone(),
+                )
+                .with_authority(authority.clone(), callers.clone())
+                .with_journal(journal.clone())
+                .with_links(links.clone(), local_id.clone())
+            }
+        });
         let membership: Arc<dyn Membership> = Arc::new(Members(consensus.clone()));
         let administration = Arc::new(Administration {
             node_id: local_id.clone(),
@@ -186,14 +191,16 @@ impl Master {
             directory: directory.clone(),
             leadership: leadership.clone(),
         });
-        let sessions = dispatcher.clone();
+        let sessions = terms.clone();
         let revocation = Revocation {
             node_id: local_id.clone(),
             store: store.clone(),
             consensus: consensus.clone(),
             membership: membership.clone(),
             callers: callers.clone(),
-            end_session: Box::new(move |agent, why| sessions.close_session(agent, why)),
+            end_session: Box::new(move |agent, why| {
+                sessions.dispatcher().close_session(agent, why)
+            }),
             links: config.links.clone(),
         };
         let admission = Arc::new(Admission {
@@ -204,7 +211,7 @@ impl Master {
             peers: peers.clone(),
             leadership: leadership.clone(),
             provisional: provisional.clone(),
-            connected: connected(dispatcher.clone(), peers.clone()),
+            connected: connected(terms.clone(), peers.clone()),
         });
         let peer_server = Arc::new(PeerServer {
             journal: journal.clone(),
@@ -226,28 +233,42 @@ impl Master {
         });
         let source = backups.clone();
         let backup: BackupSource = Arc::new(move || source.make());
-        let control = Control {
-            backup: backup.clone(),
-            frameworks: frameworks.clone(),
-            store: store.clone(),
-            propose: propose.clone(),
-            leader_state: leader_state.clone(),
-            streams: dispatcher.clone(),
-            vault: vault.clone(),
-            node_id: local_id.clone(),
-            membership,
-            contacts: peers.clone(),
+        let control = {
+            let (backup, frameworks, authority) =
+                (backup.clone(), frameworks.clone(), authority.clone());
+            let (node_id, peers) = (local_id.clone(), peers.clone());
+            move |dispatcher: &Arc<Dispatcher>| Control {
+                backup: backup.clone(),
+                frameworks: frameworks.clone(),
+                store: authority.store.clone(),
+                propose: authority.propose.clone(),
+                leader_state: dispatcher.leader_state().clone(),
+                streams: dispatcher.clone(),
+                vault: authority.vault.clone(),
+                node_id: node_id.clone(),
+                membership: membership.clone(),
+                contacts: peers.clone(),
+            }
         };
-        let acme = Acme::new(dispatcher.clone(), store.clone(), vault.clone(), propose.clone());
-        let acme = Arc::new(acme);
+        let certificates = {
+            let (terms, store, vault, propose) =
+                (terms.clone(), store.clone(), vault.clone(), propose.clone());
+            move || {
+                Acme::new(terms.dispatcher(), store.clone(), vault.clone(), propose.clone())
+                    .certificates()
+            }
+        };
         let hub = Arc::new(Hub::new(store.clock().clone()));
-        let notifier = Notifier(control.leader());
+        let notifier = Notifier {
+            store: store.clone(),
+            vault: vault.clone(),
+            leader_state: terms.leader_state(),
+        };
         let leader_loops = LeaderLoops {
-            consensus: consensus.clone(),
-            control,
-            dispatcher: dispatcher.clone(),
+            terms: terms.clone(),
+            control: Box::new(control),
+            notifier: notifier.clone(),
             ca: authority.clone(),
-            acme: acme.clone(),
             hub: hub.clone(),
             journal: journal.clone(),
             name: config.name.clone(),
@@ -295,7 +316,7 @@ impl Master {
             events: hub,
             journal: journal.clone(),
             vault,
-            certificates: Arc::new(move || acme.certificates()),
+            certificates: Arc::new(certificates),
             token: Arc::new(move || tokens.token().ok().map(|token| token.to_string())),
             backup,
             step_down: Arc::new(move || drop(tokio::spawn(step_down(stepping_down.clone())))),
@@ -307,8 +328,8 @@ impl Master {
             node_id: local_id,
             name: config.api.hostname.clone(),
             store: store.clone(),
-            leader_state,
-            streams: dispatcher.clone(),
+            leader_state: terms.leader_state(),
+            streams: terms.clone(),
             tls: Arc::new(move || https.config()),
             masters: Arc::new(peer_masters),
             local_state: config.local_state,
@@ -328,7 +349,7 @@ impl Master {
         Ok(Master {
             store,
             consensus,
-            dispatcher,
+            terms,
             ca: authority,
             peer_server,
             provisional,
@@ -378,7 +399,7 @@ impl Master {
         }
         match link.alpn {
             Alpn::Agent => {
-                let dispatcher = self.dispatcher.clone();
+                let dispatcher = self.terms.dispatcher();
                 tokio::spawn(async move { dispatcher.serve(link).await });
             }
             Alpn::Raft => {
@@ -401,7 +422,7 @@ impl Master {
                 tokio::spawn(self.stop.clone().run_until_cancelled_owned(serving));
             }
             Alpn::Peer => {
-                tokio::spawn(self.dispatcher.clone().relay_images(link));
+                tokio::spawn(self.terms.dispatcher().relay_images(link));
             }
         }
     }
@@ -476,9 +497,9 @@ impl Master {
 }
 
 /// Returns a function that lists the agents and masters connected to this master.
-fn connected(dispatcher: Arc<Dispatcher>, peers: Arc<Peers>) -> Connected {
+fn connected(terms: Arc<Terms>, peers: Arc<Peers>) -> Connected {
     Arc::new(move || {
-        let agents = dispatcher.connected().into_iter().map(|id| NodeId::new(id.as_str()));
+        let agents = terms.connected().into_iter().map(|id| NodeId::new(id.as_str()));
         agents.chain(peers.responded_within(CONNECTED_WINDOW)).collect()
     })
 }

@@ -48,7 +48,7 @@ impl Relay {
             node_id: config.key.node_id(),
             name: config.api.hostname.clone(),
             store: Arc::new(Store::new(State::default())),
-            leader_state: Arc::default(),
+            leader_state: Arc::new(Arc::default),
             streams: Arc::new(LocalAgent { node: config.key.node_id(), links: config.links }),
             tls: config.tls,
             masters: config.masters,

@@ -96,10 +96,24 @@ async fn race<'a, T, E, F: Future<Output = Result<T, E>>>(
 /// # Errors
 /// The address is unreachable or fails verification.
 pub(super) async fn connect(login: &Login, address: &str) -> Result<NodeConnection, ClientError> {
+    verify(login, address, bramble_io::connect(address)).await
+}
+
+/// Returns a connection to a host that accepts one within its head start.
+pub(super) async fn open_promptly(address: &str) -> Option<TcpStream> {
+    timeout(STAGGER, bramble_io::connect(address)).await.ok()?.ok()
+}
+
+/// Like [`connect`], over the connection that `opening` returns.
+pub(super) async fn verify(
+    login: &Login,
+    address: &str,
+    opening: impl Future<Output = io::Result<TcpStream>>,
+) -> Result<NodeConnection, ClientError> {
     let unreachable =
         |source| ClientError::Unreachable { target: format!("https://{address}"), source };
     let handshake = async {
-        let stream = bramble_io::connect(address).await.map_err(unreachable)?;
+        let stream = opening.await.map_err(unreachable)?;
         keep_alive(&stream);
         https::handshake(stream, &login.authority).await.map_err(|source| match source.kind() {
             ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => unreachable(source),

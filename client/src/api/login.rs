@@ -122,10 +122,15 @@ impl Logins {
         self.logins.iter().find(|login| login.nodes.contains(address))
     }
 
-    /// Adds a login, replacing any earlier login for the same address.
-    pub fn put(&mut self, login: Login) {
-        self.logins.retain(|saved| saved.address != login.address);
+    /// Adds a login, and returns the one that it replaces. Several clusters can have the same address, on
+    /// different networks or behind a forwarded port.
+    pub fn put(&mut self, login: Login) -> Option<Login> {
+        let is_same = |saved: &mut Login| {
+            saved.address == login.address && saved.authority == login.authority
+        };
+        let replaced = self.logins.extract_if(.., is_same).last();
         self.logins.insert(0, login);
+        replaced
     }
 }
 

@@ -94,25 +94,23 @@ impl Target {
     fn from_url(url: &str, logins: &Logins) -> Result<Self, ClientError> {
         let (secure, address) = address(url)?;
         let fingerprint = variable(FINGERPRINT_VARIABLE);
-        match logins.at(&address) {
-            Some(login) => Ok(Target::Https(login.clone().into())),
-            None if fingerprint.is_none()
-                && !logins.logins.is_empty()
-                && (secure || logins.with_node(&address).is_some()) =>
-            {
-                Ok(Target::Node { address, logins: logins.logins.clone() })
-            }
+        let may_be_known =
+            !logins.logins.is_empty() && (secure || logins.with_node(&address).is_some());
+        if logins.at(&address).is_some() || (fingerprint.is_none() && may_be_known) {
+            let mut logins = logins.logins.clone();
+            logins.sort_by_key(|login| login.address != address);
+            return Ok(Target::Node { address, logins });
+        }
+        match fingerprint {
             // A fingerprint implies HTTPS, so the token is never sent in plain text.
-            None if secure || fingerprint.is_some() => match fingerprint {
-                Some(fingerprint) => Ok(Target::Fingerprint { address, fingerprint }),
-                None => Err(ClientError::Url {
-                    url: url.into(),
-                    reason: format!(
-                        "not logged in. Run `bramble login https://{address}`, or set \
-                         {TOKEN_VARIABLE} and {FINGERPRINT_VARIABLE}"
-                    ),
-                }),
-            },
+            Some(fingerprint) => Ok(Target::Fingerprint { address, fingerprint }),
+            None if secure => Err(ClientError::Url {
+                url: url.into(),
+                reason: format!(
+                    "not logged in. Run `bramble login https://{address}`, or set \
+                     {TOKEN_VARIABLE} and {FINGERPRINT_VARIABLE}"
+                ),
+            }),
             None => Ok(Target::Tcp(address)),
         }
     }
@@ -373,8 +371,7 @@ mod tests {
         logins.logins[0].nodes.names = vec!["pi-1".into(), "pi-2".into()];
         logins.logins[0].nodes.addresses = vec!["10.0.0.2:8080".into()];
         let target = |url| Target::from_url(url, &logins).expect(url);
-        assert!(matches!(target("https://pi-1"), Target::Https(_)));
-        for url in ["10.0.0.2", "http://PI-2.local:8080", "pi-2", "https://new-node"] {
+        for url in ["pi-1", "10.0.0.2", "http://PI-2.local:8080", "pi-2", "https://new-node"] {
             assert!(matches!(target(url), Target::Node { .. }), "{url}");
         }
         for url in ["10.0.0.3", "pi-2:8081"] {

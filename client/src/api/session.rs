@@ -66,15 +66,37 @@ impl Session {
         }
     }
 
-    /// Connects to one node, and returns the token of the login whose cluster it belongs to.
+    /// Connects to one node, and returns the token of the login whose cluster it belongs to. Only if the node is
+    /// down, and exactly one login was made at its address, another node of that cluster takes its place.
     pub async fn connect_to(
         &self,
         address: &str,
         logins: &[Login],
     ) -> Result<(NodeConnection, String), ClientError> {
-        let current = self.current.lock().clone().map(|current| vec![current.login]);
-        for mut login in current.unwrap_or_else(|| logins.to_vec()) {
-            let mut outcome = failover::connect(&login, address).await;
+        let current = self.current.lock().clone();
+        if let Some(Current { login, address: used }) = &current
+            && (login.address == address || used != address)
+        {
+            return Ok((self.connect_any(login).await?, login.token.clone()));
+        }
+        let logins = current.map_or_else(|| logins.to_vec(), |current| vec![current.login]);
+        let made_here = Vec::from_iter(logins.iter().filter(|login| login.address == address));
+        let (mut opened, mut mismatch) = (None, None);
+        let fallback = match made_here[..] {
+            [only] => Some(only.clone()),
+            _ => None,
+        };
+        if let Some(login) = &fallback {
+            opened = failover::open_promptly(address).await;
+            if opened.is_none() {
+                return Ok((self.connect_any(login).await?, login.token.clone()));
+            }
+        }
+        for mut login in logins {
+            let mut outcome = match opened.take() {
+                Some(stream) => failover::verify(&login, address, async { Ok(stream) }).await,
+                None => failover::connect(&login, address).await,
+            };
             // The CA matches, so the node may have joined since the list was refreshed.
             if matches!(outcome, Err(ClientError::UnknownNode { .. }))
                 && let Ok(known) = failover::connect_any(&login, None).await
@@ -89,11 +111,15 @@ impl Session {
                     *self.current.lock() = Some(Current { login, address: address.into() });
                     return Ok((connection, token));
                 }
-                Err(error @ ClientError::Unreachable { .. }) => return Err(error),
+                Err(error @ ClientError::Unreachable { .. }) => {
+                    let login = fallback.filter(|_| mismatch.is_none()).ok_or(error)?;
+                    return Ok((self.connect_any(&login).await?, login.token));
+                }
+                Err(error) if login.address == address => mismatch = mismatch.or(Some(error)),
                 Err(_) => {}
             }
         }
-        Err(ClientError::UnknownNode { address: address.into() })
+        Err(mismatch.unwrap_or_else(|| ClientError::UnknownNode { address: address.into() }))
     }
 
     /// Refreshes the node list after a successful request, if it is out of date. `authorization`

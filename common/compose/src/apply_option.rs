@@ -58,7 +58,7 @@ impl AppDraft {
                 let ports = self.ports(ports::exposed(value), &format!("{location} {value}"))?;
                 self.exposed.extend(ports);
             }
-            "volume" => self.mount(&Mount::short(value), location)?,
+            "volume" => self.mount(&Mount::checked_short(value, location)?, location)?,
             "mount" => self.mount(&Mount::long(value), location)?,
             "link" => {
                 let (target, alias) = value.split_once(':').unwrap_or((value, value));

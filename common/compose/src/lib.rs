@@ -71,7 +71,7 @@ pub use load::{Lookup, Project, ReadFile, Sources, parse_env_file};
 pub use planner::{Identity, Naming, Options, Plan, Request, plan};
 pub use port_checks::check_start;
 pub use revisions::{follow_replaced_node, keep_persistent_volumes, was_rebuilt, writes_data_of};
-pub use storage::{Files, PlannedVolume, Resources};
+pub use storage::{Files, PlannedVolume, Resources, missing_source};
 pub use stored::{load_stored, position};
 pub use translate::Input;
 

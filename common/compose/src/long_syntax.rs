@@ -45,7 +45,7 @@ impl AppDraft {
         file: &ComposeFile<'_>,
     ) -> Result<(), TranslateError> {
         let mut mount = match volume.mapping() {
-            None => Mount::short(text(volume, location)?),
+            None => Mount::checked_short(text(volume, location)?, location)?,
             Some(_) => long_mount(volume, location)?,
         };
         let declaration = Declaration::of(&mut mount, file)?;
@@ -169,6 +169,9 @@ fn long_mount(volume: &Node, location: &str) -> Result<Mount, TranslateError> {
     let get = |key: &str| volume.get(key).and_then(Node::text);
     let source = get("source").unwrap_or_default();
     let source = match get("type") {
+        Some("bind") if source.is_empty() => {
+            return Err(crate::mount::empty_source(location, get("target").unwrap_or_default()));
+        }
         // Unlike in the short syntax, a bare name is a path here.
         Some("bind") if !source.contains(['/', '\\']) && !source.starts_with(['.', '~']) => {
             format!("./{source}")
@@ -187,6 +190,10 @@ fn long_mount(volume: &Node, location: &str) -> Result<Mount, TranslateError> {
         no_copy: volume.get("volume").and_then(|options| flag(options.get("nocopy")?.text()?))
             == Some(true),
         tmpfs: (get("type") == Some("tmpfs")).then(|| option("size").unwrap_or_default()),
+        must_exist: volume
+            .get("bind")
+            .and_then(|options| flag(options.get("create_host_path")?.text()?))
+            == Some(false),
         propagation: None,
     })
 }

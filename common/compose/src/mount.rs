@@ -1,6 +1,7 @@
 //! Parses the syntaxes of a mount.
 
 use crate::amounts::flag;
+use crate::error::TranslateError;
 
 /// A mount as specified by `--volume`, `--mount` or a Compose file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,6 +14,8 @@ pub(crate) struct Mount {
     pub no_copy: bool,
     /// Set for a tmpfs mount, with options such as `size=64m`.
     pub tmpfs: Option<String>,
+    /// Whether a missing source is an error instead of being created.
+    pub must_exist: bool,
     /// A propagation mode other than the default.
     pub propagation: Option<String>,
 }
@@ -47,7 +50,16 @@ impl Mount {
             read_only,
             no_copy,
             tmpfs: None,
+            must_exist: false,
             propagation,
+        }
+    }
+
+    /// Like [`Mount::short`], but an empty source does not select an anonymous volume.
+    pub(crate) fn checked_short(text: &str, location: &str) -> Result<Mount, TranslateError> {
+        match text.strip_prefix(':') {
+            Some(_) => Err(empty_source(location, text)),
+            None => Ok(Mount::short(text)),
         }
     }
 
@@ -58,6 +70,7 @@ impl Mount {
             let (key, value) = part.trim().split_once('=').unwrap_or((part.trim(), ""));
             match key {
                 "type" if value == "tmpfs" => drop(mount.tmpfs.get_or_insert_default()),
+                "type" if value == "bind" => mount.must_exist = !text.contains("bind-create-src"),
                 "tmpfs-size" => mount.tmpfs = Some(format!("size={value}")),
                 "source" | "src" => mount.source = value.into(),
                 "target" | "dst" | "destination" => mount.target = value.into(),
@@ -90,6 +103,12 @@ impl Mount {
             SourceKind::Named
         }
     }
+}
+
+pub(crate) fn empty_source(location: &str, mount: &str) -> TranslateError {
+    let problem =
+        format!("the source of {mount:?} is empty. If it comes from a variable, set that variable");
+    TranslateError::at(location, problem)
 }
 
 /// Returns whether a path starts with a Windows drive letter.

@@ -118,6 +118,9 @@ impl AppDraft {
             }
             "depends_on" => self.depends_on(value, location, file),
             "extra_hosts" | "sysctls" | "ulimits" => self.pairs_of(key, value, location),
+            "logging" | "log_driver" => {
+                self.logging(value.get("driver").unwrap_or(value).text(), location)
+            }
             "healthcheck" => self.healthcheck(value, location),
             "deploy" => self.deploy(value, location),
             "scale" => self.set_replicas(text(value, location)?, location),
@@ -132,6 +135,18 @@ impl AppDraft {
         let option = renamed.map_or_else(|| key.replace('_', "-"), |(_, option)| (*option).into());
         let mut values = value.items().iter().map(|item| text(item, location));
         values.try_for_each(|value| self.apply_option(&option, value?, location))
+    }
+
+    fn logging(&mut self, driver: Option<&str>, location: &str) -> Result<(), TranslateError> {
+        match driver {
+            Some("none") => return self.parameter("log-driver", "none", location),
+            None | Some("" | "json-file" | "local") => {}
+            Some(_) => self.notes.ignore(
+                location.to_string(),
+                "bramble stores and rotates the output of every task; see `bramble logs`.",
+            ),
+        }
+        Ok(())
     }
 
     /// Calls `apply` for each item of a list.

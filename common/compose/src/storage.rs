@@ -34,6 +34,8 @@ pub struct Resources {
     pub apps_with_host_data: Vec<String>,
     /// The absolute paths that the apps bind, and whether any app writes to each.
     pub binds: BTreeMap<String, bool>,
+    /// The absolute paths that must not be created, each with the key that says so.
+    pub required_paths: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -146,6 +148,14 @@ pub(crate) fn resolve(
     }
     pin_owners(drafts, &mut resolver.resources.apps_with_host_data);
     resolver.adopt_previous_volumes()
+}
+
+/// The error for a mount with `create_host_path: false`.
+pub fn missing_source(location: &str, source: &str) -> TranslateError {
+    let problem = format!(
+        "{source} does not exist, and create_host_path is false. Mount its disk, or create it"
+    );
+    TranslateError::at(location, problem)
 }
 
 /// The owner of a network namespace must run on the node to which one of its members is pinned.
@@ -269,6 +279,9 @@ impl Resolver<'_> {
             self.storage.and_then(|storage| storage.local.binding.as_ref()?.paths.get(source))
         {
             *self.resources.binds.entry(path.clone()).or_default() |= !mount.read_only;
+            self.resources
+                .required_paths
+                .extend(mount.must_exist.then(|| (path.clone(), location.clone())));
             let (provider, name) = (PROVIDER_BIND.into(), path.clone());
             let volume = Volume::External {
                 provider,
@@ -285,6 +298,9 @@ impl Resolver<'_> {
         let file_volume = format!("{local_volume}{FILE_VOLUME_SUFFIX}");
         // A volume would keep all replicas on one node.
         let is_spread = draft.instances > Some(1) || draft.lifecycle.global.is_some();
+        if mount.must_exist && mount.source_kind() == SourceKind::Host {
+            self.resources.required_paths.insert(source.into(), location.clone());
+        }
         match (mount.source_kind(), self.kind_of(source)) {
             (SourceKind::Named, _) if source.is_empty() => {
                 draft.mount_per_instance(mount, location)
@@ -343,6 +359,9 @@ impl Resolver<'_> {
             // An earlier deployment has copied the directory into this volume.
             (SourceKind::Local, None) if self.exists(&local_volume) => {
                 self.named(draft, pending, local_volume)?;
+            }
+            (SourceKind::Local, None) if self.has_files() && mount.must_exist => {
+                return Err(missing_source(location, source));
             }
             // Docker creates a missing directory.
             (SourceKind::Local, None) if self.has_files() && extension.is_none() => {

@@ -6,6 +6,7 @@ use crate::declaration::{Declaration, PendingMount};
 use crate::error::TranslateError;
 use crate::mount::{Mount, SourceKind};
 use crate::notes::{Notes, Topic};
+use bramble_core::model::LABEL_REQUIRED_PATHS;
 use bramble_core::model::{PROVIDER_DOCKER_SOCKET, PROVIDER_FILES};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,6 +72,12 @@ impl AppDraft {
             let reason = "Mounts made later in the container or on the host do not propagate.";
             self.notes.ignore(format!("{location} {source}:{mode}"), reason);
         }
+        if mount.must_exist && mount.source_kind() == SourceKind::Host && source.contains(',') {
+            return Err(TranslateError::at(
+                location,
+                "a source that must exist cannot contain a comma",
+            ));
+        }
         let mount = Mount { source: source.into(), target: target.clone(), ..mount.clone() };
         let pending = PendingMount { mount, declaration, location: location.into() };
         self.volumes.insert(target, Volume::Pending(Box::new(pending)));
@@ -88,6 +95,10 @@ impl AppDraft {
             }
             SourceKind::Host => {
                 self.notes.list(Topic::HostPaths, item);
+                if mount.must_exist {
+                    let paths = self.labels.entry(LABEL_REQUIRED_PATHS.into()).or_default();
+                    paths.extend([if paths.is_empty() { "" } else { "," }, source]);
+                }
                 Volume::Host { path: source.into(), read_only: mount.read_only }
             }
             SourceKind::Local => match known_extension(&target).or_else(|| known_extension(source))

@@ -26,9 +26,9 @@ impl Changes {
             Command::ChangeApps { changes, .. } => {
                 changes.iter().for_each(|change| self.record_app(state, change.app_id()));
             }
-            Command::Scale { app_id, .. } | Command::FailPrefetch { app_id, .. } => {
-                self.record_app(state, app_id)
-            }
+            Command::Scale { app_id, .. }
+            | Command::FailPrefetch { app_id, .. }
+            | Command::AwaitImages { app_id, .. } => self.record_app(state, app_id),
             Command::AdvanceDeployment { id, .. } | Command::ReviewRollouts { id } => {
                 if let Some(deployment) = state.deployments.get(id) {
                     self.record_deployment(deployment);

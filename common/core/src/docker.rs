@@ -12,7 +12,7 @@ use thiserror::Error;
 use value::{bytes, device, flag, host, is_signal, pair, signed, ulimit, volume};
 
 /// Options that match bramble's default behavior or have no effect that an app could observe.
-const IGNORED: [&str; 24] = [
+const IGNORED: [&str; 23] = [
     "attach",
     "c",
     "cidfile",
@@ -21,7 +21,6 @@ const IGNORED: [&str; 24] = [
     "detach",
     "disable-content-trust",
     "expose",
-    "log-driver",
     "log-opt",
     "lxc-conf",
     "m",
@@ -133,6 +132,8 @@ pub struct Parameters {
     pub no_healthcheck: bool,
     /// Keep standard input open. Applies only with Docker's lifecycle.
     pub interactive: bool,
+    /// Do not store the output.
+    pub discards_output: bool,
     /// Disable the seccomp filter.
     pub unconfined: bool,
     /// The values of the `network` option.
@@ -221,6 +222,7 @@ impl Parameters {
             "env" | "e" => {
                 self.env.push(pair(value, '=').ok_or_else(|| invalid("use NAME=value"))?)
             }
+            "log-driver" => self.discards_output = value == "none",
             "label" | "l" => {
                 let label = pair(value, '=').unwrap_or((value.to_string(), String::new()));
                 self.labels.push(label);

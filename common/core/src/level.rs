@@ -6,7 +6,7 @@
 //! are used only from that level on.
 
 /// The highest level that this binary supports.
-pub const LEVEL: u32 = 12;
+pub const LEVEL: u32 = 13;
 
 /// A behaviour that begins at a level. `model/compat.rs` checks it against the nodes of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,3 +119,11 @@ pub const DEPLOY_ROLE: Feature = Feature(12);
 pub const RESTRICTED_AGENTS: Feature = Feature(12);
 /// The cluster has logins, CAs, mirrors and a proxy for registries, and sends them to agents.
 pub const REGISTRIES: Feature = Feature(12);
+/// The cluster's own secrets do not count against the limits of users' secrets.
+pub const INTERNAL_SECRETS: Feature = Feature(13);
+/// An edit keeps an app's image digests, and a check for updates is not a pull.
+pub const KEPT_DIGESTS: Feature = Feature(13);
+/// An app's previous version keeps being launched until an update has pulled its images.
+pub const IMAGE_WAITS: Feature = Feature(13);
+/// Agents hash their copies of a volume for each other.
+pub(crate) const COMPARED_COPIES: Feature = Feature(13);

@@ -27,7 +27,9 @@ impl Lookahead {
         let adds_instances = |change: &AppChange| {
             let current = state.apps.get(change.app_id()).map_or(0, |record| record.app.instances);
             match change {
-                AppChange::Create(app) | AppChange::Update(app) => app.instances > current,
+                AppChange::Create(app) | AppChange::Update(app) | AppChange::Edit(app) => {
+                    app.instances > current
+                }
                 AppChange::Reuse { instances, .. } => *instances > current,
                 AppChange::Restart(_) | AppChange::Remove(_) => false,
             }

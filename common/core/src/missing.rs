@@ -35,8 +35,7 @@ pub(crate) fn addable(
     let app = record.at_version(version).unwrap_or(&record.app);
     let mut reusable = parked(state, app, headroom);
     // A change that also scales the app down does so only after its rollout.
-    let stable_count =
-        state.staged_rollout(&record.app.id).map_or(0, |rollout| rollout.stable_instances);
+    let stable_count = state.stable_version(&record.app.id).map_or(0, |stable| stable.instances);
     let max_instances = app.instances.max(record.app.instances).max(stable_count);
     let additional =
         new_instance_capacity(state, app, max_instances).min(headroom - reusable.len());
@@ -52,12 +51,12 @@ pub(crate) fn addable_current(state: &State, app_id: &AppId) -> u32 {
     count(state, record, current(state, record))
 }
 
-/// Returns how many instances of a rollout's stable version would be added now.
+/// Returns how many instances of an app's stable version would be added now.
 pub(crate) fn addable_stable(state: &State, app_id: &AppId) -> u32 {
-    let Some((record, rollout)) = state.apps.get(app_id).zip(state.staged_rollout(app_id)) else {
+    let Some((record, stable)) = state.apps.get(app_id).zip(state.stable_version(app_id)) else {
         return 0;
     };
-    count(state, record, (rollout.stable, rollout.stable_instances))
+    count(state, record, (stable.version, stable.instances))
 }
 
 fn count(state: &State, record: &AppRecord, (version, desired): (Time, u32)) -> u32 {

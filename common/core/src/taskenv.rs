@@ -343,8 +343,20 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
         docker_lifecycle: app.policy().has_docker_lifecycle(),
         only_reports_health: app.policy().only_reports_health(),
         secret_files: app.policy().secret_files(),
+        required_paths: required_paths(app),
         network_of: task.network_of.clone(),
     }
+}
+
+/// Only the app's own host paths count, so that the label reveals nothing else about the host.
+fn required_paths(app: &App) -> Vec<String> {
+    let required = app.policy().required_paths();
+    let volumes = app.container.iter().flat_map(|container| &container.volumes);
+    let host_paths = volumes.filter_map(|volume| match volume {
+        crate::model::Volume::Host { host_path, .. } => Some(host_path),
+        _ => None,
+    });
+    host_paths.filter(|path| required.contains(&path.as_str())).cloned().collect()
 }
 
 /// Pairs each device that the app requests with the device allocated to the task.

@@ -10,6 +10,7 @@ mod frame;
 mod keepalive;
 mod resolver;
 mod seal;
+pub mod sealed_file;
 pub mod support_bundle;
 
 pub use certificates::{AnyCertificate, certificate_pem};

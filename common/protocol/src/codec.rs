@@ -6,6 +6,7 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::io::Write;
 use thiserror::Error;
 
 /// Version byte of every frame. Readers reject other versions.
@@ -42,6 +43,11 @@ pub enum CodecError {
 /// Encodes a value without a frame header, for storage.
 pub fn to_bytes<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     serde_cbor::to_vec(value).map_err(CodecError::Encode)
+}
+
+/// Like [`to_bytes`], for a value whose encoding is too large to hold in memory.
+pub fn to_writer<T: Serialize>(writer: &mut dyn Write, value: &T) -> Result<(), CodecError> {
+    serde_cbor::to_writer(writer, value).map_err(CodecError::Encode)
 }
 
 /// Decodes a value without a frame header, for storage.

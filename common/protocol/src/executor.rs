@@ -54,6 +54,7 @@ pub struct ExecutorSpec {
     /// Compiled seccomp filter (raw `sock_filter` array); `None` = unconfined.
     pub seccomp_bpf: Option<String>,
     /// Size in bytes at which each log file is rotated. One rotated file is retained.
+    /// With 0, the output is discarded.
     pub log_bytes_max: u64,
     /// CPU quota in microseconds per 100 ms, applied once the container is running. `None` means
     /// unlimited.

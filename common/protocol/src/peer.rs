@@ -35,6 +35,7 @@ pub enum PeerRequest {
     Volume(crate::volume::TransferRequest),
     /// Tells an agent that the sender has been elected. The stream ends without a reply.
     NewLeader,
+    VolumeHash(crate::volume::HashRequest),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

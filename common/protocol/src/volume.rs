@@ -89,4 +89,25 @@ pub enum Transfer {
     Snapshot(Snapshot),
     /// A tar archive of a plain volume.
     Directory,
+    /// Like `Directory`, followed by a frame with the data's [`ContentHash`], which the copy must have.
+    HashedDirectory,
+}
+
+/// The SHA-256 hash of a directory tree's names, owners, modes and data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContentHash(pub [u8; 32]);
+
+/// Makes a node hash its copy of a snapshot. It responds with a [`HashStatus`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HashRequest {
+    pub id: VolumeId,
+    pub snapshot: Snapshot,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HashStatus {
+    Pending,
+    Done(ContentHash),
+    /// The node lacks the snapshot, or cannot read it.
+    Failed,
 }

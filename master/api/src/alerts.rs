@@ -12,7 +12,8 @@ impl Api {
         if !matches!(*self.masters.leader_route().borrow(), LeaderRoute::Local { .. }) {
             return vec![self.outage().await];
         }
-        let offers = self.leader_state.offers.current();
+        let leader_state = self.leader_state();
+        let offers = leader_state.offers.current();
         let lost_logs = self.roster().into_iter().flat_map(|roster| roster.membership.lost_logs());
         let lost_logs: Vec<NodeId> = lost_logs.collect();
         let mut alerts = self.store.read(|state| {
@@ -26,13 +27,13 @@ impl Api {
                 )
             }));
             alerts.extend(self.clone_alerts(state));
-            let (book, now) = (&self.leader_state.volumes, self.store.date());
+            let (book, now) = (&leader_state.volumes, self.store.date());
             alerts.extend(book.read(|reports| {
                 VolumeFacts { state, reports, voters: book.voters(), now }.alerts()
             }));
             alerts
         });
-        alerts.extend(self.leader_state.alerts.current());
+        alerts.extend(leader_state.alerts.current());
         if let Some(error) =
             self.control_plane.as_ref().and_then(|master| master.journal.write_error())
         {

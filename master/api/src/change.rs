@@ -9,7 +9,7 @@ use super::{admission, audit, authorization, warnings};
 use bramble_core::command::{AppChange, Command, Requester};
 use bramble_core::deploy::INSTANCES_PER_COMMAND_MAX;
 use bramble_core::event::Event;
-use bramble_core::model::{AppId, DeploymentId, InstanceId, RollbackReason, Time};
+use bramble_core::model::{AppId, DeploymentId, InstanceId, RollbackReason, State, Time};
 use bramble_master::events::group_of;
 use bramble_master::propose::Committed;
 use bramble_protocol::rest::deployment;
@@ -42,7 +42,7 @@ pub(crate) async fn commit_for(
     call.api().store.read(|state| admission::check(state, &command))?;
     let (api, sees_orphans) = (&call.shared.api, call.api_override.is_none());
     api.store.read(|state| {
-        api.leader_state
+        api.leader_state()
             .volumes
             .read(|reports| admission::check_orphans(state, reports, &command, sees_orphans))
     })?;
@@ -53,10 +53,21 @@ pub(crate) async fn commit_for(
         user: call.principal.user().map(|login| login.name.clone()),
         of_one_app: single_app,
     };
+    let command = call.api().store.read(|state| keeping_digests(state, command));
     let proposing = call.api().master()?.propose.propose_for(command, Some(requester));
     let committed = with_propose_timeout(proposing).await??;
     audit::record_deployments(call, &committed.events);
     Ok(committed)
+}
+
+/// Keeps a change of definitions from updating their images. A project's commit names its digests itself.
+pub(crate) fn keeping_digests(state: &State, mut command: Command) -> Command {
+    if let Command::ChangeApps { changes: apps, .. }
+    | Command::ChangeGroup { apps, project: None, .. } = &mut command
+    {
+        *apps = apps.drain(..).map(|change| change.keeping_digests(state)).collect();
+    }
+    command
 }
 
 /// Waits for a proposal, with a timeout.

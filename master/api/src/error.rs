@@ -211,6 +211,10 @@ pub(crate) enum ApiError {
     #[error("the cluster already has users. Log in as one of them")]
     HasUsers,
     #[error(
+        "{user} already has a token named {name}, which may be in use. Choose another name, or revoke it first with `bramble user rm-token {user} {name}`"
+    )]
+    TokenExists { user: String, name: String },
+    #[error(
         "this endpoint is only available on the node itself. Use its local socket or \
          127.0.0.1"
     )]
@@ -324,6 +328,7 @@ impl ApiError {
             E::UsersUnsupported
             | E::UpgradeFirst(_)
             | E::HasUsers
+            | E::TokenExists { .. }
             | E::Ambiguous { .. }
             | E::Stopped(_)
             | E::RangeInUse { .. }

@@ -55,7 +55,7 @@ use bramble_master::callers::Callers;
 use bramble_master::events::Hub;
 use bramble_master::frameworks::Frameworks;
 use bramble_master::journal::Journal;
-use bramble_master::leader::{Leader, LeaderState};
+use bramble_master::leader::{Leader, LeaderState, LeaderStateSource};
 use bramble_master::masters::{Masters, Relayed};
 use bramble_master::membership::administration::Administration;
 use bramble_master::membership::roster::Roster;
@@ -159,7 +159,7 @@ pub struct Api {
     pub name: String,
     /// The state from which requests are served. It is empty on a node without a master.
     pub store: Arc<Store>,
-    pub leader_state: Arc<LeaderState>,
+    pub leader_state: LeaderStateSource,
     pub streams: Arc<dyn OpenStream>,
     pub tls: TlsSource,
     pub masters: Arc<dyn Masters>,
@@ -204,9 +204,14 @@ impl Api {
         Some(&self.control_plane.as_ref()?.roster)
     }
 
+    pub fn leader_state(&self) -> Arc<LeaderState> {
+        (self.leader_state)()
+    }
+
     pub(crate) fn leader(&self) -> Result<Leader, ApiError> {
         let ControlPlane { propose, vault, .. } = self.master()?;
-        let Api { store, streams, leader_state, .. } = self.clone();
+        let Api { store, streams, .. } = self.clone();
+        let leader_state = self.leader_state();
         Ok(Leader { store, streams, leader_state, propose: propose.clone(), vault: vault.clone() })
     }
 

@@ -48,7 +48,9 @@ fn started<'a>(state: &'a State, command: &'a Command) -> Vec<&'a App> {
         _ if state.overlay.since.is_none() => Vec::new(),
         Command::ChangeApps { changes: apps, .. } | Command::ChangeGroup { apps, .. } => {
             let definitions = apps.iter().filter_map(|change| match change {
-                AppChange::Create(app) | AppChange::Update(app) => Some(app).filter(is_changed),
+                AppChange::Create(app) | AppChange::Update(app) | AppChange::Edit(app) => {
+                    Some(app).filter(is_changed)
+                }
                 AppChange::Reuse { id, version, .. } => {
                     state.definition(id, *version).filter(is_changed)
                 }

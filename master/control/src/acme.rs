@@ -71,8 +71,6 @@ pub struct Acme {
     store: Arc<Store>,
     vault: Arc<Vault>,
     propose: Arc<dyn Propose>,
-    /// Why the history cannot be stored. No order starts until it can.
-    storage_error: watch::Sender<Option<String>>,
 }
 
 impl Acme {
@@ -82,14 +80,18 @@ impl Acme {
         vault: Arc<Vault>,
         propose: Arc<dyn Propose>,
     ) -> Acme {
-        Acme { dispatcher, store, vault, propose, storage_error: watch::Sender::default() }
+        Acme { dispatcher, store, vault, propose }
+    }
+
+    fn storage_error(&self) -> &watch::Sender<Option<String>> {
+        &self.dispatcher.leader_state().acme_storage_error
     }
 
     /// Returns the certificates that gateways serve, with their problems.
     pub fn certificates(&self) -> Vec<HostCertificate> {
         let certificates = self.dispatcher.certificates().subscribe().borrow().clone();
         let history = self.store.read(|state| self.history(state));
-        let storage_error = self.storage_error.borrow().clone();
+        let storage_error = self.storage_error().borrow().clone();
         let server = self.store.read(|state| self.server(state));
         let key = server.as_ref().map(|server| self.history_key(server));
         let date = self.store.date();
@@ -140,14 +142,11 @@ impl Acme {
             () = self.order_loop() => {}
             () = self.raise_alerts(board) => {}
         }
-        self.dispatcher.clear_challenge();
-        self.dispatcher.certificates().reset().await;
-        self.set_storage_error(None);
     }
 
     /// Keeps the alerts current. Parsing all certificates for each reader would take too long.
     async fn raise_alerts(&self, board: &AlertBoard) {
-        let mut storage_errors = self.storage_error.subscribe();
+        let mut storage_errors = self.storage_error().subscribe();
         loop {
             let changed = self.changed();
             let alerts = self.certificates().iter().filter_map(HostCertificate::alert).collect();
@@ -297,7 +296,7 @@ impl Acme {
                 "ACME orders are paused, because the secret {ACME_ORDERS} cannot be stored: {error}"
             )
         });
-        self.storage_error.send_replace(error);
+        self.storage_error().send_replace(error);
     }
 
     /// Orders and stores a certificate, and records the outcome in the history.

@@ -38,7 +38,7 @@ pub enum BackupError {
     #[error(transparent)]
     File(#[from] FileError),
     #[error("failed to write the backup")]
-    Write(#[source] bramble_storage::DurableError),
+    Write(#[source] std::io::Error),
     #[error("failed to read the backup")]
     Read(#[source] std::io::Error),
     #[error("cannot restore the backup: it contains no {0}")]
@@ -83,9 +83,14 @@ impl Backups {
     /// # Errors
     /// This master cannot decrypt the data key, or is shutting down.
     pub fn make(&self) -> Result<Vec<u8>, BackupError> {
-        let snapshot = self.consensus.export_snapshot()?;
-        let decoded = StateSnapshot::decode(&snapshot)?;
-        let state = decoded.state();
+        let (backup, snapshot) = self.parts()?;
+        Ok(write(&Backup { snapshot: snapshot.encode()?, ..backup })?)
+    }
+
+    /// Returns a backup without its `snapshot`, and the state that belongs there.
+    fn parts(&self) -> Result<(Backup, StateSnapshot), BackupError> {
+        let snapshot = self.consensus.state_snapshot()?;
+        let state = snapshot.state();
         let cluster = state.cluster.as_ref().ok_or(BackupError::NotBootstrapped)?;
         let (ca, token) = (self.ca.ca()?, self.ca.token()?);
         let data_key = self.vault.share()?;
@@ -102,9 +107,9 @@ impl Backups {
             ca_certificate: ca.certificate().to_vec(),
             join_token: Some(Secret::new(token.to_string().into_bytes())),
             data_key: data_key.map(|(_, key)| key),
-            snapshot,
+            snapshot: Vec::new(),
             contents: None,
         };
-        Ok(write(&backup)?)
+        Ok((backup, snapshot))
     }
 }

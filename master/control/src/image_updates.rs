@@ -70,14 +70,27 @@ pub async fn resolve_all(
         futures_util::stream::iter(lookups).buffered(CONCURRENT_IMAGES_MAX).collect().await;
     let digests: BTreeMap<String, String> = leader.store.read(|state| {
         let tags = resolved.iter().filter(|found| !found.image.contains('@') && !dry_run);
-        let changed =
-            tags.filter(|found| state.pulled_digest(&found.image) != found.digest.as_deref());
+        let changed = tags.filter(|found| {
+            let digest = found.digest.as_deref();
+            match policy {
+                PullPolicy::Missing => state.pulled_digest(&found.image) != digest,
+                PullPolicy::Always => {
+                    [state.pulled_digest(&found.image), state.newest_digest(&found.image)]
+                        != [digest; 2]
+                }
+                PullPolicy::Check => state.newest_digest(&found.image) != digest,
+            }
+        });
         changed
             .filter_map(|found| Some((qualified_name(&found.image), found.digest.clone()?)))
             .collect()
     });
     if !digests.is_empty() {
-        leader.commit(Command::RecordTags { digests }).await?;
+        let command = match policy {
+            PullPolicy::Check => Command::RecordChecks { digests },
+            PullPolicy::Missing | PullPolicy::Always => Command::RecordTags { digests },
+        };
+        leader.commit(command).await?;
     }
     // A lookup that works ends the alert of a scheduled one that has failed.
     let is_found = |name: String| {
@@ -88,7 +101,7 @@ pub async fn resolve_all(
         let found = failed.filter(|record| record.app.tagged_images().all(is_found));
         found.map(|record| record.app.id.clone()).collect()
     });
-    for id in recovered.iter().filter(|_| policy == PullPolicy::Always && !dry_run) {
+    for id in recovered.iter().filter(|_| policy != PullPolicy::Missing && !dry_run) {
         record(leader, id, ImageUpdates::default()).await?;
     }
     Ok(resolved)

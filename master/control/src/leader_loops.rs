@@ -1,9 +1,8 @@
 //! The loops that a master runs while it is the leader.
 
 use crate::acme::Acme;
-use crate::consensus::Consensus;
 use crate::control::{self, Control};
-use crate::dispatcher::Dispatcher;
+use crate::dispatcher::{Dispatcher, Terms};
 use crate::events::{self, Hub};
 use crate::journal::Journal;
 use crate::membership::authority::Authority;
@@ -14,12 +13,14 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+/// Builds the state of the control loops for a term.
+type ControlOfTerm = Box<dyn Fn(&Arc<Dispatcher>) -> Control + Send + Sync>;
+
 pub struct LeaderLoops {
-    pub consensus: Arc<Consensus>,
-    pub control: Control,
-    pub dispatcher: Arc<Dispatcher>,
+    pub terms: Arc<Terms>,
+    pub control: ControlOfTerm,
+    pub notifier: Notifier,
     pub ca: Arc<Authority>,
-    pub acme: Arc<Acme>,
     pub hub: Arc<Hub>,
     pub journal: Arc<Journal>,
     /// This node's name.
@@ -31,52 +32,52 @@ pub struct LeaderLoops {
 impl LeaderLoops {
     /// Runs the loops whenever this master is the leader.
     pub async fn run(self, stop: CancellationToken) {
-        let mut leadership = self.consensus.leadership();
-        loop {
-            let leader_term = tokio::select! {
-                () = stop.cancelled() => return,
-                elected = leadership.wait_for(|current| current.is_leader) => match elected {
-                    Ok(current) => current.term,
-                    Err(_) => return,
-                },
-            };
+        while let Some(Some(dispatcher)) = stop.run_until_cancelled(self.terms.elected()).await {
             let term = stop.child_token();
+            let control = (self.control)(&dispatcher);
             self.journal.record(Record::new(Activity::LeaderElected).on(&self.name));
-            let changes = self.control.store.events();
-            let notifier = Notifier(self.control.leader());
-            let loops = self.begin(&term);
-            events::announce_leader(&self.hub, &self.control.store, &self.address);
+            let changes = control.store.events();
+            let loops = self.begin(&control, &dispatcher, &term);
+            events::announce_leader(&self.hub, &control.store, &self.address);
             tokio::select! {
-                () = stop.cancelled() => {}
-                () = self.journal.record_changes(&self.control.store, changes) => {}
-                () = notifier.send_heartbeats() => {}
-                // A new term means that this master briefly lost leadership.
-                _ = leadership.wait_for(|current| !current.is_leader || current.term != leader_term) => {}
+                () = stop.cancelled() => dispatcher.close_all_sessions(),
+                () = self.journal.record_changes(&control.store, changes) => {}
+                () = self.notifier.send_heartbeats() => {}
+                () = self.terms.ended(&dispatcher) => {}
             }
             term.cancel();
-            self.dispatcher.close_all_sessions();
             for (task, running) in loops {
                 if let Err(error) = running.await {
                     tracing::error!(%error, task, "leader task panicked");
                 }
             }
-            self.control.leader_state.alerts.clear();
             self.hub.publish(EventBody::SchedulerDisconnected {});
         }
     }
 
-    fn begin(&self, term: &CancellationToken) -> [(&'static str, JoinHandle<()>); 6] {
-        let (dispatcher, liveness_stop) = (self.dispatcher.clone(), term.clone());
-        let (leader, copies_stop) = (self.control.leader(), term.clone());
+    fn begin(
+        &self,
+        control: &Control,
+        dispatcher: &Arc<Dispatcher>,
+        term: &CancellationToken,
+    ) -> [(&'static str, JoinHandle<()>); 6] {
+        let acme = Acme::new(
+            dispatcher.clone(),
+            control.store.clone(),
+            control.vault.clone(),
+            control.propose.clone(),
+        );
+        let (dispatcher, liveness_stop) = (dispatcher.clone(), term.clone());
+        let (leader, copies_stop) = (control.leader(), term.clone());
         let replication = async move {
             copies_stop.run_until_cancelled(crate::image_copies::run(&leader)).await;
         };
         let (authority, keys_stop) = (self.ca.clone(), term.clone());
-        let (hub, store) = (self.hub.clone(), self.control.store.clone());
-        let (acme, acme_stop) = (self.acme.clone(), term.clone());
-        let leader_state = self.control.leader_state.clone();
+        let (hub, store) = (self.hub.clone(), control.store.clone());
+        let acme_stop = term.clone();
+        let leader_state = control.leader_state.clone();
         [
-            ("control loops", tokio::spawn(control::run(self.control.clone(), term.clone()))),
+            ("control loops", tokio::spawn(control::run(control.clone(), term.clone()))),
             ("dispatcher", tokio::spawn(async move { dispatcher.lead(liveness_stop).await })),
             ("event delivery", tokio::spawn(events::deliver(hub, store, term.clone()))),
             (

@@ -5,6 +5,7 @@
 //! agents, and only `consensus` calls `core::state_machine::apply`.
 
 pub mod acme;
+mod backoff;
 pub mod backup;
 pub mod callers;
 pub mod clock;

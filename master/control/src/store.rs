@@ -32,7 +32,7 @@ pub struct Published {
 /// The subscribers that a write concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Topic {
-    /// Only the watchers of the changed keys.
+    /// Only the watchers of the changed keys, if there are any.
     Keys,
     All,
 }
@@ -121,7 +121,7 @@ impl Store {
         &self.clock
     }
 
-    /// Subscribes to state changes, except those of keys. The value is the index of the last one.
+    /// Subscribes to state changes, except those of keys. A rejected command is no change. The value is the index of the last one.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.index.subscribe()
     }
@@ -231,9 +231,10 @@ impl Store {
     /// Modifies the state and notifies subscribers. Only `consensus` may call this or, on a node
     /// without a master, the code that records the local tasks.
     pub fn write<R>(&self, change: impl FnOnce(&mut State) -> (R, Vec<Event>)) -> R {
-        let result = self.write_recorded(Topic::All, |state, changes| {
+        let result = self.write_recorded(|state, changes| {
             *changes = Changes::ALL;
-            change(state)
+            let (result, events) = change(state);
+            (result, events, Topic::All)
         });
         self.keys.reset();
         result
@@ -242,13 +243,12 @@ impl Store {
     /// Like [`Store::write`], for a caller that records what it changes apart from instances.
     pub fn write_recorded<R>(
         &self,
-        topic: Topic,
-        change: impl FnOnce(&mut State, &mut Changes) -> (R, Vec<Event>),
+        change: impl FnOnce(&mut State, &mut Changes) -> (R, Vec<Event>, Topic),
     ) -> R {
         let mut changes = Changes::default();
-        let (result, index, at, mut events) = {
+        let (result, index, at, mut events, topic) = {
             let mut state = self.state.write();
-            let (result, events) = change(&mut state, &mut changes);
+            let (result, events, topic) = change(&mut state, &mut changes);
             changes.record_instances(&mut state);
             lock(&self.subscriptions).retain(|subscription| {
                 subscription.upgrade().map(|unread| lock(&unread).merge(&changes)).is_some()
@@ -259,7 +259,7 @@ impl Store {
             if topic == Topic::All {
                 self.notified_index.store(state.applied_index, Ordering::Relaxed);
             }
-            (result, state.applied_index, state.now, events)
+            (result, state.applied_index, state.now, events, topic)
         };
         events.retain(|event| !self.keys.deliver(event));
         self.applied.send_replace(index);

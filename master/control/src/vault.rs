@@ -139,7 +139,9 @@ impl Vault {
 
     async fn put_once(&self, name: &str, value: &Secret) -> Result<(), VaultError> {
         let (key_id, value) = self.seal_secret(name, value).await?;
-        let command = Command::PutSecret { name: name.into(), key_id, value };
+        let is_internal = bramble_protocol::is_admin_secret(name)
+            && self.store.read(|state| state.supports(bramble_core::level::INTERNAL_SECRETS));
+        let command = Command::PutSecret { name: name.into(), key_id, value, is_internal };
         self.propose.propose(command).await?;
         Ok(())
     }

@@ -1,6 +1,6 @@
 // The log viewer. The server searches and merges the logs. New lines of different nodes are sorted here.
 import { socketUrl } from './api.js';
-import { all, element, one } from './dom.js';
+import { all, element, notify, one } from './dom.js';
 
 /** The number of lines that the viewer keeps, and initially requests for each app. */
 const [LINES_MAX, TAIL] = [2000, 500];
@@ -108,7 +108,8 @@ function download() {
   const isSelected = selection();
   /** @type {Line[][]} */
   const chunks = [];
-  open(log, `tail=${DOWNLOAD_TAIL}`, (chunk) => chunks.push(chunk.filter(isSelected))).onclose = () => {
+  open(log, `tail=${DOWNLOAD_TAIL}`, (chunk) => chunks.push(chunk.filter(isSelected))).onclose = ({ wasClean }) => {
+    if (!wasClean) return notify(one('#log-download').dataset.failure);
     const text = chunks
       .flat()
       .sort(byTime)
@@ -140,7 +141,7 @@ export function followLogs() {
     render();
   };
   // A range that has an end is complete when the server closes the connection.
-  socket.onclose = () => one('#log-until')?.value || setTimeout(reconnect, RETRY_MS);
+  socket.onclose = ({ wasClean }) => (wasClean && one('#log-until')?.value) || setTimeout(reconnect, RETRY_MS);
   for (const selector of ['#log-stream', '#follow']) one(selector).oninput = render;
   for (const selector of ['#log-filter', '#log-since', '#log-until'])
     one(selector).oninput = () => {

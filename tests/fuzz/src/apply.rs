@@ -244,7 +244,7 @@ fn secret(choices: &mut Choices<'_>) -> Command {
     let sealed = Sealed(vec![choices.byte(); 8]);
     match choices.below(3) {
         0 => Command::StoreDataKey { id: key_id, node_id: NodeId::new("n1"), copy: sealed },
-        1 => Command::PutSecret { name, key_id, value: sealed },
+        1 => Command::PutSecret { name, key_id, value: sealed, is_internal: false },
         _ => Command::RemoveSecret { name },
     }
 }

@@ -17,9 +17,9 @@ use bramble_master::consensus::{
     Consensus, ConsensusConfig, Members, PeerError, PeerFuture, PeerLink, RaftRequest,
 };
 use bramble_master::control::{self, Control};
-use bramble_master::dispatcher::Dispatcher;
+use bramble_master::dispatcher::{Dispatcher, Terms};
 use bramble_master::frameworks::Calls;
-use bramble_master::leader::LeaderState;
+use bramble_master::leader::{LeaderState, LeaderStateSource};
 use bramble_master::membership::authority::Authority;
 use bramble_master::membership::bootstrap::BootstrapKeys;
 use bramble_master::peer_contacts::PeerContacts;
@@ -70,7 +70,13 @@ pub struct MasterHandles {
     pub ca: Arc<Authority>,
     pub consensus: Arc<Consensus>,
     pub store: Arc<Store>,
-    pub leader_state: Arc<LeaderState>,
+    pub leader_state: LeaderStateSource,
+}
+
+impl MasterHandles {
+    pub fn leader_state(&self) -> Arc<LeaderState> {
+        (self.leader_state)()
+    }
 }
 
 /// The time of the last heartbeat from each other master.
@@ -176,8 +182,6 @@ impl MasterNode {
         store.configure(own.map(|(name, value)| (name, value.into())).into());
         let propose: Arc<dyn Propose> = consensus.clone();
         let statuses = planted::statuses(planted, &propose);
-        let leader_state =
-            Arc::new(LeaderState { offers: planted::offers(planted), ..<_>::default() });
         let vault = Arc::new(
             Vault::new(&self.key, store.clone(), propose.clone()).with_node_id(self.id.clone()),
         );
@@ -189,17 +193,21 @@ impl MasterNode {
             bootstrap_keys: self.cluster_keys,
             peers: Some(exchange.clone()),
         });
-        let (leadership, directory) = (consensus.leadership(), Arc::default());
-        let dispatcher = Dispatcher::new(
-            store.clone(),
-            statuses,
-            leader_state.clone(),
-            vault.clone(),
-            consensus.clone(),
-            leadership,
-            directory,
-        );
-        let dispatcher = Arc::new(dispatcher);
+        let terms = Terms::new(consensus.leadership(), {
+            let (ca, consensus) = (ca.clone(), consensus.clone());
+            move || {
+                Dispatcher::new(
+                    ca.store.clone(),
+                    statuses.clone(),
+                    Arc::new(LeaderState { offers: planted::offers(planted), ..<_>::default() }),
+                    ca.vault.clone(),
+                    consensus.clone(),
+                    consensus.leadership(),
+                    Arc::default(),
+                )
+            }
+        });
+        let leader_state = terms.leader_state();
         let heartbeats = Arc::new(LastHeartbeats::default());
         let calls = Calls {
             frameworks: Arc::default(),
@@ -208,21 +216,21 @@ impl MasterNode {
             leader_state: leader_state.clone(),
         };
         self.schedulers.iter().for_each(|schedulers| schedulers.spawn(&calls));
-        let control = Control {
+        let (membership, contacts) = (Arc::new(Members(consensus.clone())), heartbeats.clone());
+        let control = move |dispatcher: &Arc<Dispatcher>| Control {
             backup: Arc::new(|| Err(bramble_master::backup::BackupError::NoMaster)),
-            store: store.clone(),
-            propose,
-            leader_state: leader_state.clone(),
-
-            frameworks: calls.frameworks,
+            store: calls.store.clone(),
+            propose: propose.clone(),
+            leader_state: dispatcher.leader_state().clone(),
+            frameworks: calls.frameworks.clone(),
             streams: dispatcher.clone(),
-            vault,
-            node_id: self.id,
-            membership: Arc::new(Members(consensus.clone())),
-            contacts: heartbeats.clone(),
+            vault: vault.clone(),
+            node_id: self.id.clone(),
+            membership: membership.clone(),
+            contacts: contacts.clone(),
         };
         tokio::spawn(send_heartbeats(port.clone(), masters.len()));
-        tokio::spawn(run_leader_loops(consensus.clone(), control, dispatcher.clone(), ca.clone()));
+        tokio::spawn(run_leader_loops(terms.clone(), control, ca.clone()));
         tokio::spawn(self.reads.run(consensus.clone(), store.clone(), planted));
         let handles = MasterHandles { consensus: consensus.clone(), store, leader_state, ca };
         if handles.ca.bootstrap_keys.is_some() {
@@ -254,7 +262,7 @@ impl MasterNode {
                 }
                 Some(Packet::Open { line, from }) => {
                     let (stream, packets) = port.attach(line);
-                    let (dispatcher, peer) = (dispatcher.clone(), nodes[from].clone());
+                    let (dispatcher, peer) = (terms.dispatcher(), nodes[from].clone());
                     tokio::spawn(async move {
                         let (receive, send) = split(stream);
                         dispatcher.serve_streams(&peer, send, receive, packets).await;
@@ -304,35 +312,21 @@ async fn propose_for(
 
 /// Runs the leader loops while this master is the leader, like `master::server`.
 async fn run_leader_loops(
-    consensus: Arc<Consensus>,
-    control: Control,
-    dispatcher: Arc<Dispatcher>,
+    terms: Arc<Terms>,
+    control: impl Fn(&Arc<Dispatcher>) -> Control,
     ca: Arc<Authority>,
 ) {
-    let mut leadership = consensus.leadership();
-    loop {
-        let leader_term = match leadership.wait_for(|current| current.is_leader).await {
-            Ok(current) => current.term,
-            Err(_) => return,
-        };
+    while let Some(dispatcher) = terms.elected().await {
         let term = CancellationToken::new();
         if ca.bootstrap_keys.is_some() {
             let (ca, term) = (ca.clone(), term.clone());
             tokio::spawn(async move { ca.maintain_keys(term).await });
         }
-        let loops = tokio::spawn(control::run(control.clone(), term.clone()));
+        let loops = tokio::spawn(control::run(control(&dispatcher), term.clone()));
         let (watch, cancelled) = (dispatcher.clone(), term.clone());
         let watch = tokio::spawn(async move { watch.lead(cancelled).await });
-        // A later term means that this master lost leadership, at least briefly.
-        if leadership
-            .wait_for(|current| !current.is_leader || current.term != leader_term)
-            .await
-            .is_err()
-        {
-            return;
-        }
+        terms.ended(&dispatcher).await;
         term.cancel();
-        dispatcher.close_all_sessions();
         loops.await.expect("the loops end");
         watch.await.expect("the watch ends");
     }

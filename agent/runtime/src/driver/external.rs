@@ -20,6 +20,7 @@ use std::time::Duration;
 
 /// How long a server may take to accept a connection, and the delay before the next attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const PATH_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const NFS_PORT: u16 = 2049;
 const SMB_PORT: u16 = 445;
 
@@ -58,6 +59,19 @@ pub(super) async fn wait_for_servers(spec: &TaskSpec, progress: Progress<'_>) {
                 progress(format!("waiting: {}", unreachable(&share, &error)));
             }
             tokio::time::sleep(CONNECT_TIMEOUT).await;
+        }
+    }
+}
+
+/// Waits for the host paths that must not be created, as when their disk is not mounted yet.
+pub(super) async fn wait_for_paths(spec: &TaskSpec, progress: Progress<'_>) {
+    for path in &spec.required_paths {
+        let mut is_reported = false;
+        while tokio::fs::metadata(path).await.is_err() {
+            if !std::mem::replace(&mut is_reported, true) {
+                progress(format!("waiting: {path} does not exist. Mount its disk, or create it"));
+            }
+            tokio::time::sleep(PATH_POLL_INTERVAL).await;
         }
     }
 }

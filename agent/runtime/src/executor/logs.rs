@@ -28,10 +28,11 @@ pub struct LogFile {
 }
 
 impl LogFile {
-    /// Opens `<sandbox>/<name>` for appending. A failed open is retried on the next write.
+    /// Opens `<sandbox>/<name>` for appending. A failed open is retried on the next write. With a
+    /// `limit` of 0, nothing is stored.
     pub fn open(sandbox: &Path, name: &'static str, rotated: &'static str, limit: u64) -> Self {
         let mut log = Self {
-            sandbox: File::open(sandbox).ok(),
+            sandbox: File::open(sandbox).ok().filter(|_| limit > 0),
             name,
             rotated,
             file: None,

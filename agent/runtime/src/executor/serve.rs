@@ -224,19 +224,20 @@ impl<'a> Service<'a> {
             self.cgroup.kill_once();
             return;
         }
+        // Runtimes size their thread pools from the quota when they start. The container's setup ran without it.
+        if let Some(quota) = self.spec.cpu_quota_us
+            && let Err(e) = self.cgroup.set_cpu_quota(Some(quota))
+        {
+            self.failure = Some(chain(&e));
+            self.cgroup.kill_once();
+            return;
+        }
         if let Err(e) = self.created.starter.start() {
             self.failure = Some(chain(&e));
             self.cgroup.kill_once();
             return;
         }
         self.running = true;
-        if let Some(quota) = self.spec.cpu_quota_us
-            && let Err(e) = self.cgroup.set_cpu_quota(Some(quota))
-        {
-            // Fail rather than silently run the task without its CPU limit.
-            self.failure = Some(chain(&e));
-            self.cgroup.kill_once();
-        }
         bramble_storage::trim_memory();
     }
 

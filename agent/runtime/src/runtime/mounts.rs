@@ -338,6 +338,9 @@ fn persistent_volume<'a>(launch: &'a Launch, host_path: &str) -> Option<&'a Path
 /// On a node image, a directory would not survive a reboot.
 pub fn make_volumes(launch: &Launch, parameters: &Parameters) -> Result<(), ConfigError> {
     while let Some(path) = find_missing_volume(launch, parameters) {
+        if launch.assignment.spec.required_paths.contains(&path) {
+            return Err(ConfigError::VolumeAbsent { path });
+        }
         if Path::new(layout::SOCKET).exists() && !may_create_on_image(Path::new(&path)) {
             return Err(ConfigError::VolumeNotPersistent { path });
         }

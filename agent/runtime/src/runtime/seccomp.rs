@@ -15,15 +15,16 @@ use thiserror::Error;
 /// Allowed system calls, by name.
 const ALLOWED: &str = include_str!("seccomp_default.txt");
 /// Increment this when the rules in this file change, because the hash does not cover them.
-const RULES_VERSION: u8 = 2;
+const RULES_VERSION: u8 = 3;
 /// System calls that each capability additionally allows, as in Docker.
-const WITH_CAPABILITY: [(&str, &str); 12] = [
+const WITH_CAPABILITY: [(&str, &str); 13] = [
     ("CAP_BPF", "bpf"),
     ("CAP_DAC_READ_SEARCH", "open_by_handle_at"),
     ("CAP_PERFMON", "perf_event_open"),
     (
         "CAP_SYS_ADMIN",
-        "bpf clone fanotify_init fsconfig fsmount fsopen fspick lookup_dcookie mount mount_setattr \
+        "bpf clone fanotify_init fsconfig fsmount fsopen fspick lookup_dcookie lsm_get_self_attr \
+         lsm_list_modules lsm_set_self_attr mount mount_setattr \
          move_mount open_tree perf_event_open quotactl quotactl_fd setdomainname sethostname setns \
          syslog umount umount2 unshare",
     ),
@@ -31,6 +32,7 @@ const WITH_CAPABILITY: [(&str, &str); 12] = [
     ("CAP_SYS_MODULE", "delete_module finit_module init_module"),
     ("CAP_SYS_NICE", "get_mempolicy mbind set_mempolicy set_mempolicy_home_node"),
     ("CAP_SYS_PACCT", "acct"),
+    ("CAP_SYS_PTRACE", "kcmp pidfd_getfd process_madvise"),
     ("CAP_SYS_RAWIO", "iopl ioperm"),
     ("CAP_SYS_TIME", "clock_settime clock_settime64 settimeofday stime"),
     ("CAP_SYS_TTY_CONFIG", "vhangup"),
@@ -43,8 +45,15 @@ const DENIED: &str = "add_key io_uring_enter io_uring_register io_uring_setup ke
     userfaultfd uselib vm86 vm86old";
 /// Flags of clone and unshare that create namespaces (user, pid, net, mount, ipc, uts, cgroup).
 const NEW_NAMESPACES: u64 = 0x7e02_0000;
+/// Address family of the kernel's cryptography API, through which CVE-2026-31431 changes read-only files.
+const AF_ALG: u64 = 38;
 /// Address family of virtual machine sockets, which reach the hypervisor from any namespace.
 const AF_VSOCK: u64 = 40;
+/// More than Linux has defined.
+const ADDRESS_FAMILIES: u64 = 64;
+const INT_BITS: u64 = 0xffff_ffff;
+/// Of the allowed personalities, only the query has this bit.
+const QUERY_BIT: u64 = 1 << 31;
 /// Personalities that programs need: Linux and Linux32, with or without UNAME26, and the query.
 const PERSONALITIES: [u64; 5] = [0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
@@ -134,10 +143,21 @@ fn filter(extra_syscalls: &BTreeSet<&str>) -> Result<ScmpFilterContext, SeccompE
             rule(deny, "clone", ScmpCompareOp::MaskedEqual(flag), flag)?;
         }
     }
-    rule(ScmpAction::Allow, "socket", ScmpCompareOp::NotEqual, AF_VSOCK)?;
-    rule(deny, "socket", ScmpCompareOp::Equal, AF_VSOCK)?;
+    // The kernel ignores the upper half of the argument, so a large number is not a large family.
+    for family in 0..ADDRESS_FAMILIES {
+        let action = if [AF_ALG, AF_VSOCK].contains(&family) { deny } else { ScmpAction::Allow };
+        rule(action, "socket", ScmpCompareOp::MaskedEqual(INT_BITS), family)?;
+    }
     for personality in PERSONALITIES {
         rule(ScmpAction::Allow, "personality", ScmpCompareOp::Equal, personality)?;
+    }
+    // A rule cannot compare an argument twice, so the other values are denied by their bits.
+    let allowed_bits = PERSONALITIES
+        .iter()
+        .filter(|value| *value & QUERY_BIT == 0)
+        .fold(0, |all, bits| all | bits);
+    for bit in (0..QUERY_BIT.ilog2()).map(|bit| 1 << bit).filter(|bit| allowed_bits & bit == 0) {
+        rule(deny, "personality", ScmpCompareOp::MaskedEqual(bit | QUERY_BIT), bit)?;
     }
     // clone3 is in no list, because a filter cannot read its flags from memory. On ENOSYS every
     // libc falls back to clone; on EPERM it would fail.

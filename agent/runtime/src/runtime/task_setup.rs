@@ -74,6 +74,9 @@ impl Shared {
             if launch.assignment.app_id.owner().is_job() { Input::Attached } else { Input::Open };
         let has_own_endpoint = task.is_mesos_executor()
             && task.env.iter().any(|(name, _)| name == OWN_ENDPOINT_VARIABLE);
+        // The client of a one-off run reads the output from its log.
+        let is_one_off = input == Input::Attached && task.docker_lifecycle;
+        let stores_output = !configured.parameters.discards_output || is_one_off;
         let spec = ExecutorSpec {
             protocol: EXECUTOR_PROTOCOL,
             task_id: launch.assignment.task_id.as_str().to_string(),
@@ -81,7 +84,7 @@ impl Shared {
             rootfs,
             sandbox: text(&launch.sandbox),
             seccomp_bpf: filter,
-            log_bytes_max: self.config.log_bytes_max,
+            log_bytes_max: if stores_output { self.config.log_bytes_max } else { 0 },
             cpu_quota_us: task.cpu_limit_milli.map(limits::quota_us),
             mem_limit_bytes: task.mem_limit_bytes,
             term_all: launch.image.is_none(),

@@ -3,7 +3,7 @@
 use super::VolumeError;
 use super::headroom::Headroom;
 use bramble_core::model::VolumeFormat;
-use bramble_protocol::volume::CHUNK_BYTES_MAX;
+use bramble_protocol::volume::{CHUNK_BYTES_MAX, ContentHash};
 use futures_util::future::BoxFuture;
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -21,6 +21,14 @@ pub enum Source<'a> {
     Directory(&'a Path),
     /// A snapshot, or its changes since a parent that the receiver has.
     Snapshot { path: &'a Path, parent: Option<&'a Path> },
+}
+
+/// How fast a copy is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pace {
+    /// An operation waits for the result.
+    Full,
+    Background,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -78,7 +86,8 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns a number that grows with each change of a file system.
     fn generation(&self, mount_point: &Path) -> Option<u64>;
 
-    /// Whether one subvolume is a snapshot of the other, and neither has changed since.
+    /// Whether one subvolume is a snapshot of the other, and neither has changed since. It misses the synced writes
+    /// that btrfs recovers from its log when it is mounted after a power cut.
     ///
     /// # Errors
     /// A subvolume cannot be read.
@@ -111,7 +120,10 @@ pub trait Disk: Send + Sync + 'static {
     ) -> Pending<'a>;
 
     /// Reads all data of a copy, and returns the first path that is damaged.
-    fn find_damage(&self, newest: NewestSnapshot, is_paced: bool) -> Pending<'_, Option<PathBuf>>;
+    fn find_damage(&self, newest: NewestSnapshot, pace: Pace) -> Pending<'_, Option<PathBuf>>;
+
+    /// Reads all data of a directory that does not change.
+    fn hash<'a>(&'a self, directory: &'a Path, pace: Pace) -> Pending<'a, ContentHash>;
 }
 
 /// Copies a directory's content and metadata into an empty directory.

@@ -59,6 +59,10 @@ pub enum VolumeError {
     RestoreRunning,
     #[error("the node has no room for a local copy")]
     NoRoomForCopy,
+    #[error(
+        "the copy differs from the original, which is unchanged. Check the disks and memory of both nodes"
+    )]
+    CopyDiffers,
     #[error("the tar archive is incomplete")]
     ArchiveTruncated,
     #[error("the transfer was interrupted")]

@@ -1,11 +1,12 @@
 //! The node's real disk.
 
 use super::btrfs::{self, Subvolume};
-use super::disk::{Disk, NewestSnapshot, OnProgress, Pending, Source, Space};
+use super::disk::{Disk, NewestSnapshot, OnProgress, Pace, Pending, Source, Space};
 use super::headroom::Headroom;
 use super::programs::{self, Program};
-use super::{VolumeError, loop_device, scrub};
+use super::{VolumeError, content_hash, loop_device, scrub};
 use bramble_core::model::VolumeFormat;
+use bramble_protocol::volume::ContentHash;
 use futures_util::future::BoxFuture;
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -112,7 +113,11 @@ impl Disk for HostDisk {
         })
     }
 
-    fn find_damage(&self, newest: NewestSnapshot, is_paced: bool) -> Pending<'_, Option<PathBuf>> {
-        Box::pin(scrub::find_damage(newest, is_paced))
+    fn find_damage(&self, newest: NewestSnapshot, pace: Pace) -> Pending<'_, Option<PathBuf>> {
+        Box::pin(scrub::find_damage(newest, pace))
+    }
+
+    fn hash<'a>(&'a self, directory: &'a Path, pace: Pace) -> Pending<'a, ContentHash> {
+        Box::pin(content_hash::hash(directory, pace))
     }
 }

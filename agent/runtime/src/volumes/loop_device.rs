@@ -21,6 +21,11 @@ const FLAG_DIRECT_IO: u32 = 16;
 /// btrfs uses sectors of this size, and direct I/O needs at least the size of the disk's sectors.
 const BLOCK_BYTES: u32 = 4096;
 
+/// Without it, a snapshot or a power cut can keep a rename but lose the data that was written just before.
+const FLUSH_ON_COMMIT: &str = "flushoncommit";
+/// A discard would return the space that is reserved for the file to the host's file system.
+const OPTIONS: &str = "nodiscard,flushoncommit";
+
 /// `struct loop_info64`.
 #[repr(C)]
 struct Info {
@@ -116,17 +121,34 @@ pub(super) fn is_mounted(directory: &Path) -> bool {
     device(directory).is_some_and(|own| directory.parent().and_then(device) != Some(own))
 }
 
-/// Mounts the btrfs file system in `file`, unless `directory` is already a mount point.
+/// Mounts the btrfs file system in `file`. If `directory` is already a mount point, it only gets the options.
 pub(super) fn mount_file(file: &Path, directory: &Path) -> Result<(), VolumeError> {
+    let flags = MsFlags::MS_NOATIME | MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     if is_mounted(directory) {
+        // Mounts outlive the agent. A file system that has failed refuses the change, and is reported elsewhere.
+        if lacks_option(directory, FLUSH_ON_COMMIT) {
+            let _ = mount(
+                None::<&str>,
+                directory,
+                None::<&str>,
+                flags | MsFlags::MS_REMOUNT,
+                Some(OPTIONS),
+            );
+        }
         return Ok(());
     }
     super::layout::create(directory, super::layout::MODE_PRIVATE)?;
     let (device, _open) = attach(file).map_err(VolumeError::io("attach a loop device to", file))?;
-    let flags = MsFlags::MS_NOATIME | MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-    // A discard would return the space that is reserved for the file to the host's file system.
-    let mounted = mount(Some(&device), directory, Some("btrfs"), flags, Some("nodiscard"));
+    let mounted = mount(Some(&device), directory, Some("btrfs"), flags, Some(OPTIONS));
     mounted.map_err(VolumeError::io("mount", file))
+}
+
+fn lacks_option(directory: &Path, option: &str) -> bool {
+    let name = directory.file_name().unwrap_or_default().to_string_lossy();
+    let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    mounts
+        .lines()
+        .any(|mount| mount.contains(&format!("/{name} btrfs ")) && !mount.contains(option))
 }
 
 /// Unmounts a directory. Removing it also detaches the copies of the mount in other namespaces.

@@ -4,8 +4,12 @@
 //! an assignment, such as after a boot without masters, tasks use the data that was last primary.
 
 mod btrfs;
+mod comparison;
+mod content_hash;
 mod disk;
 mod error;
+mod freshness;
+mod handover;
 mod headroom;
 mod host_directory;
 mod host_disk;
@@ -16,6 +20,8 @@ mod loop_device;
 mod owner;
 mod path_replacement;
 mod programs;
+mod reader;
+mod replication;
 mod requests;
 mod reversion;
 mod roles;
@@ -29,7 +35,7 @@ mod users;
 mod verify;
 mod volume;
 
-pub use disk::{Disk, NewestSnapshot, OnProgress, Pending, Source, Space};
+pub use disk::{Disk, NewestSnapshot, OnProgress, Pace, Pending, Source, Space};
 pub use error::VolumeError;
 pub use headroom::Headroom;
 pub(crate) use host_disk::HostDisk;
@@ -45,7 +51,7 @@ use bramble_core::model::{
 };
 use bramble_net::write_frame;
 use bramble_protocol::message::{StreamReply, VolumeSummary};
-use bramble_protocol::volume::{TransferOffer, TransferRequest, VolumeRequest};
+use bramble_protocol::volume::{HashRequest, TransferOffer, TransferRequest, VolumeRequest};
 use layout::Layout;
 use programs::{blocking, unless_stalled};
 use sha2::{Digest, Sha256};
@@ -163,6 +169,7 @@ impl Volumes {
             data,
             state,
             mount_point: self.node.mounts.join(name),
+            meta_lock: <_>::default(),
         })
     }
 
@@ -174,7 +181,7 @@ impl Volumes {
     pub fn scan(&self) {
         let unassigned = self.node.layout.stored().into_iter().filter_map(|id| {
             let store = self.store(&id).ok().filter(|_| self.assigned(&id).is_none())?;
-            let fault = store.meta().corrupt.then_some(VolumeFault::Corrupt);
+            let fault = store.meta().needs_repair().then_some(VolumeFault::Corrupt);
             let (data, snapshots) = (store.stored(), store.snapshots());
             Some((id, VolumeReport { data, snapshots, fault, ..VolumeReport::default() }))
         });
@@ -292,7 +299,8 @@ impl Volumes {
         self.stop_replication();
         let volumes: Vec<_> =
             self.workers.borrow().values().map(|worker| worker.volume.clone()).collect();
-        let rounds = volumes.iter().map(|volume| owner::last_round(volume, LAST_ROUND_TIMEOUT));
+        let rounds =
+            volumes.iter().map(|volume| replication::last_round(volume, LAST_ROUND_TIMEOUT));
         futures_util::future::join_all(rounds).await;
         for entry in std::fs::read_dir(&self.node.mounts).into_iter().flatten().flatten() {
             self.node.disk.unmount(&entry.path()).await;
@@ -486,6 +494,19 @@ impl Volumes {
             return unless_stalled(write_frame(send, &offer)).await;
         };
         disk_bound::run(transfer::receive(&volume, epoch, peer, send, receive)).await
+    }
+
+    /// Hashes a snapshot for a node that has a copy of it.
+    ///
+    /// # Errors
+    /// The volume is not assigned to this node, or the stream fails.
+    pub async fn serve_hash(
+        &self,
+        HashRequest { id, snapshot }: HashRequest,
+        send: &mut impl Outgoing,
+    ) -> Result<(), VolumeError> {
+        let volume = self.wait_for_assignment(&id).await.ok_or(VolumeError::UnexpectedSender)?;
+        disk_bound::run(comparison::serve(&volume, snapshot, send)).await
     }
 }
 

@@ -13,7 +13,6 @@ use bramble_net::{end_data, read_chunked, read_data, write_chunked, write_frame}
 use bramble_protocol::message::StreamReply;
 use bramble_protocol::volume::{VolumeOutcome, VolumeRequest};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
 
 pub(super) async fn serve(
     volume: &Volume,
@@ -159,7 +158,7 @@ async fn current_data(
     let path = temporary.insert(store.temporary_path());
     store.disk.snapshot(&store.live(), path).await?;
     // A failover must not return to a time before the last backup. The time of the snapshot shows whether it would.
-    volume.needs_snapshot.store(true, Ordering::Relaxed);
+    volume.require_snapshot();
     volume.early_round.notify_one();
     Ok(path.clone())
 }

@@ -1,7 +1,7 @@
 //! Detects that an owner's disk went back in time (docs/internals/volumes.md, "Reverted disks").
 
 use super::VolumeError;
-use super::owner::set_replica;
+use super::replication::set_replica;
 use super::volume::Volume;
 use bramble_core::model::{AgentId, Primary, Snapshot, SnapshotId, SnapshotKind, newest_scheduled};
 use std::sync::atomic::Ordering;

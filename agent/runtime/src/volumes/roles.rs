@@ -5,7 +5,7 @@ use super::disk::copy_tree;
 use super::layout::{self, MODE_PRIVATE, remove_path};
 use super::programs::blocking;
 use super::volume::Volume;
-use super::{VolumeError, owner, reversion, verify};
+use super::{VolumeError, comparison, handover, owner, reversion, verify};
 use bramble_core::model::{
     FILES_IMAGE_ENTRY, OperationKind, Primary, Snapshot, SnapshotKind, VolumeAssignment,
     VolumeFault, VolumeFormat, VolumeReport, VolumeRole, loop_file_bytes, newest_copy,
@@ -27,6 +27,8 @@ pub(super) async fn run(volume: Arc<Volume>) {
     tokio::select! {
         () = follow_assignments(&volume) => {}
         () = verify::run(&volume) => {}
+        () = comparison::hash_queued(&volume) => {}
+        () = handover::prove(&volume) => {}
     }
 }
 
@@ -282,6 +284,17 @@ async fn promote(
     volume.node.layout.mark(&volume.id)?;
     let is_handing_over = primary.operation.as_ref().map(|operation| operation.id);
     store.update_meta(|meta| {
+        if !meta.primary {
+            // The source of a move will ask for this hash, even if it is down now.
+            if let Some(received) = store.newest()
+                && meta.last_move != assignment.last_move
+            {
+                meta.request_hash(received);
+            }
+            // This node's copy is the volume now.
+            meta.unproven = None;
+            meta.differs = false;
+        }
         (meta.epoch, meta.primary, meta.only_replicated) = (assignment.epoch, true, false);
         meta.handed_over = meta.handed_over.filter(|id| Some(*id) == is_handing_over);
     })
@@ -303,7 +316,8 @@ async fn populate(volume: &Volume, seed: &str, directory: &Path) -> Result<(), V
     volume.store.disk.sync(directory).await
 }
 
-/// Gives up the live data. It is deleted only if a move has sent all of it and has succeeded.
+/// Gives up the live data. It is deleted only if a move has sent all of it and has succeeded. The snapshot of it
+/// then stays until the [`handover`] is proven.
 async fn demote(volume: &Volume, assignment: &VolumeAssignment) -> Result<(), VolumeError> {
     let (store, meta) = (&volume.store, volume.store.meta());
     if store.live().exists() {
@@ -327,17 +341,23 @@ async fn demote(volume: &Volume, assignment: &VolumeAssignment) -> Result<(), Vo
         store.stored().is_some() || !matches!(assignment.role, VolumeRole::Former { .. });
     store.update_meta(|meta| {
         if has_data || meta.epoch > 1 {
+            let handover = meta.handover.take();
+            if meta.handed_over.is_some() && meta.handed_over == assignment.last_move {
+                meta.unproven = handover;
+            }
+            meta.last_move = assignment.last_move;
             (meta.epoch, meta.primary, meta.handed_over) = (assignment.epoch, false, None);
-            meta.only_replicated = store.snapshots().iter().all(Snapshot::is_scheduled);
+            meta.only_replicated =
+                meta.unproven.is_none() && store.snapshots().iter().all(Snapshot::is_scheduled);
         }
     })
 }
 
-/// Deletes this node's data, unless it has snapshots that only a user may remove.
+/// Deletes this node's data, unless it has the original of a move, or snapshots that only a user may remove.
 pub(super) async fn discard_copy(volume: &Volume) -> Result<(), VolumeError> {
     let store = &volume.store;
     store.delete(&store.next()).await?;
-    if store.snapshots().iter().all(Snapshot::is_scheduled) {
+    if store.meta().unproven.is_none() && store.snapshots().iter().all(Snapshot::is_scheduled) {
         store.unmount().await;
         let (layout, id) = (volume.node.layout.clone(), volume.id.clone());
         blocking(move || layout.remove(&id)).await?;

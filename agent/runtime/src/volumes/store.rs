@@ -12,6 +12,8 @@ use bramble_core::model::{
     Time, VolumeFormat, newest_scheduled,
 };
 use bramble_protocol::codec;
+use bramble_protocol::volume::HashStatus;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs;
@@ -58,6 +60,35 @@ pub(super) struct Meta {
     /// The epoch in which the owner found that its disk had gone back in time.
     #[serde(default)]
     pub reverted_in: Option<u64>,
+    /// The snapshot that the move `handed_over` has sent last.
+    #[serde(default)]
+    pub handover: Option<Handover>,
+    /// The handover of a move that has succeeded, until both nodes have hashed its snapshot.
+    #[serde(default)]
+    pub unproven: Option<Handover>,
+    /// The [`bramble_core::model::VolumeAssignment::last_move`] that was last applied.
+    #[serde(default)]
+    pub last_move: Option<u64>,
+    /// The latest snapshots whose hash was requested, oldest first.
+    #[serde(default)]
+    pub hashes: Vec<(Snapshot, HashStatus)>,
+    /// Whether the copy was found to differ from the owner's, and has not been sent again.
+    #[serde(default)]
+    pub differs: bool,
+    #[serde(default)]
+    pub compared_at: Option<Time>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Handover {
+    pub to: AgentId,
+    pub snapshot: Snapshot,
+}
+
+impl Meta {
+    pub fn needs_repair(&self) -> bool {
+        self.corrupt || self.differs
+    }
 }
 
 impl Default for Meta {
@@ -74,6 +105,12 @@ impl Default for Meta {
             last_snapshot: None,
             uncompared: BTreeMap::new(),
             reverted_in: None,
+            handover: None,
+            unproven: None,
+            last_move: None,
+            hashes: Vec::new(),
+            differs: false,
+            compared_at: None,
         }
     }
 }
@@ -85,6 +122,8 @@ pub(super) struct Store {
     pub data: PathBuf,
     pub state: PathBuf,
     pub mount_point: PathBuf,
+    /// Keeps the worker and the request handlers from undoing each other's changes of the metadata.
+    pub meta_lock: Arc<Mutex<()>>,
 }
 
 pub(super) fn wall_clock() -> Time {
@@ -169,6 +208,7 @@ impl Store {
 
     /// Changes the stored metadata. Writes nothing if it stays the same.
     pub fn update_meta(&self, change: impl FnOnce(&mut Meta)) -> Result<(), VolumeError> {
+        let _exclusive = self.meta_lock.lock();
         let (before, path) = (self.meta(), self.state.join(META_FILE));
         let mut meta = before.clone();
         change(&mut meta);

@@ -23,6 +23,7 @@ async fn mounted(directory: &Path, name: &str, mib: u64) -> Mounted {
         data: path("img"),
         state: path("state"),
         mount_point: path("mnt"),
+        meta_lock: Arc::default(),
     };
     btrfs::create_file(&store.data, mib * BYTES_PER_MIB).await.unwrap();
     btrfs::mount(&store.data, &store.mount_point).await.unwrap();

@@ -1,10 +1,10 @@
 //! Sends a volume's data to another node, and receives it there.
 
 use super::VolumeError;
-use super::disk::Source;
+use super::disk::{Pace, Source};
 use super::headroom::Headroom;
-use super::owner::set_replica;
 use super::programs::unless_stalled;
+use super::replication::set_replica;
 use super::roles::delete_unmountable;
 use super::streams::{Incoming, Outgoing, Stream};
 use super::volume::{Pin, Volume};
@@ -33,8 +33,15 @@ pub(super) struct Sender<'a> {
     failures: u32,
 }
 
-async fn expect_frame<T: DeserializeOwned>(receive: &mut dyn Incoming) -> Result<T, VolumeError> {
-    let frame = unless_stalled(read_frame(receive)).await?;
+pub(super) async fn expect_frame<T: DeserializeOwned>(
+    receive: &mut dyn Incoming,
+) -> Result<T, VolumeError> {
+    unless_stalled(await_frame(receive)).await
+}
+
+/// Waits without a limit, for a node that is reading a whole volume. The leader ends a move whose node fails.
+async fn await_frame<T: DeserializeOwned>(receive: &mut dyn Incoming) -> Result<T, VolumeError> {
+    let frame = read_frame(receive).await.map_err(VolumeError::transfer)?;
     frame.ok_or_else(|| VolumeError::transfer("the other node closed the stream"))
 }
 
@@ -44,9 +51,7 @@ impl<'a> Sender<'a> {
     }
 
     async fn open(&self) -> Result<(Stream, Vec<Snapshot>), VolumeError> {
-        let peers = self.volume.node.peers.get();
-        let peers = peers.ok_or_else(|| VolumeError::transfer("the agent is not running"))?;
-        let (mut send, mut receive) = peers.dial(self.to).await?;
+        let (mut send, mut receive) = self.volume.dial(self.to).await?;
         let request = TransferRequest { id: self.volume.id.clone(), epoch: self.epoch };
         unless_stalled(write_frame(&mut send, &PeerRequest::Volume(request))).await?;
         let offer: TransferOffer = expect_frame(&mut *receive).await?;
@@ -98,13 +103,15 @@ impl<'a> Sender<'a> {
         Ok(())
     }
 
-    /// Returns once the receiver has a copy of a plain volume on disk.
+    /// Returns once the receiver has a copy of a plain volume on disk, and has compared it if `is_hashed`.
     pub async fn send_directory(
         &mut self,
+        is_hashed: bool,
         progress: impl Fn(u64) + Sync,
     ) -> Result<(), VolumeError> {
         let (stream, live) = (self.open().await?.0, self.volume.store.live());
-        self.send(Transfer::Directory, Source::Directory(&live), stream, progress).await
+        let transfer = if is_hashed { Transfer::HashedDirectory } else { Transfer::Directory };
+        self.send(transfer, Source::Directory(&live), stream, progress).await
     }
 
     async fn send(
@@ -126,8 +133,17 @@ impl<'a> Sender<'a> {
         if let Err(error @ (VolumeError::Program { .. } | VolumeError::Io { .. })) = sent {
             return Err(error);
         }
-        drop(send);
-        let outcome: VolumeOutcome = expect_frame(&mut *receive).await?;
+        let outcome: VolumeOutcome = match (transfer, source) {
+            (Transfer::HashedDirectory, Source::Directory(original)) if sent.is_ok() => {
+                let hash = self.volume.store.disk.hash(original, Pace::Full).await?;
+                let _outcome_has_the_reason = unless_stalled(write_frame(&mut send, &hash)).await;
+                await_frame(&mut *receive).await?
+            }
+            _ => {
+                drop(send);
+                expect_frame(&mut *receive).await?
+            }
+        };
         self.failures = match outcome {
             Ok(_) => 0,
             Err(_) => (self.failures + 1) % (INCREMENTAL_FAILURES_MAX + 1),
@@ -164,7 +180,7 @@ pub(super) async fn receive(
         return unless_stalled(write_frame(send, &offer)).await;
     }
     // A corrupt copy cannot be the parent of a transfer, so the owner must send everything.
-    let is_corrupt = volume.store.meta().corrupt;
+    let is_corrupt = volume.store.meta().needs_repair();
     let offer: TransferOffer = Ok(if is_corrupt { Vec::new() } else { volume.store.snapshots() });
     unless_stalled(write_frame(send, &offer)).await?;
     let mut assignments = volume.assignment.subscribe();
@@ -215,7 +231,11 @@ async fn repair(
     for old in disk.snapshots().into_iter().filter(|old| old.is_scheduled() && *old != snapshot) {
         volume.delete_unless_input(old).await?;
     }
-    disk.update_meta(|meta| meta.corrupt = false)
+    disk.update_meta(|meta| {
+        meta.corrupt = false;
+        meta.differs = false;
+        meta.hashes.retain(|(hashed, _)| *hashed != snapshot);
+    })
 }
 
 async fn store(
@@ -233,11 +253,17 @@ async fn store(
             // Snapshots are deleted only between transfers, which need them as parents.
             volume.prune().await
         }
-        Transfer::Directory if store.format().is_none() => {
+        Transfer::Directory | Transfer::HashedDirectory if store.format().is_none() => {
             store.delete(&store.next()).await?;
             let directory = store.create_temporary().await?;
             store.disk.receive(VolumeFormat::Directory, &directory, receive, None).await?;
             store.disk.sync(&directory).await?;
+            // A plain volume has no snapshot that could be compared after its tasks have started.
+            if transfer == Transfer::HashedDirectory
+                && store.disk.hash(&directory, Pace::Full).await? != await_frame(receive).await?
+            {
+                return Err(VolumeError::CopyDiffers);
+            }
             store.rename(&directory, &store.next()).await
         }
         _ => Err(VolumeError::UnexpectedSender),

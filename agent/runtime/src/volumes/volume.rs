@@ -1,11 +1,14 @@
 //! The in-memory state of one volume, which its worker and the request handlers share.
 
+use super::freshness::Freshness;
 use super::store::Store;
+use super::streams::Stream;
 use super::{Node, VolumeError};
 use bramble_core::model::{
     AgentId, OperationKind, Primary, Snapshot, SnapshotId, SnapshotKind, VolumeAssignment,
     VolumeFault, VolumeId, VolumeReport, VolumeRole, expired_snapshots, loop_file_bytes,
 };
+use bramble_protocol::volume::HashStatus;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,12 +47,16 @@ pub(super) struct Volume {
     pub reapply: Notify,
     /// Makes the owner start a replication round before its interval has passed.
     pub early_round: Notify,
-    /// Makes the next round take a snapshot even if the data is unchanged.
-    pub needs_snapshot: AtomicBool,
+    /// Counts the calls of [`Volume::require_snapshot`], and those that a snapshot has followed.
+    snapshots_required: AtomicU32,
+    snapshots_provided: AtomicU32,
+    /// Wakes the worker that hashes snapshots, which then notifies `hashed`.
+    pub hash_requested: Notify,
+    pub hashed: watch::Sender<()>,
     pub last_round: Mutex<Option<LastRound>>,
-    /// When each replica last had the live data, by epoch and [`Primary::replicas`] entry. This outlasts
+    /// How current each replica is, by epoch and [`Primary::replicas`] entry. This outlasts
     /// a change of the assignment, which must not postpone the moment at which a replica is stale.
-    pub current_at: Mutex<BTreeMap<(u64, u64, AgentId), watch::Sender<Instant>>>,
+    pub freshness: Mutex<BTreeMap<(u64, u64, AgentId), watch::Sender<Freshness>>>,
     pins: Mutex<Vec<(Snapshot, Purpose)>>,
 }
 
@@ -99,9 +106,13 @@ impl Volume {
             has_recorded_start: AtomicBool::default(),
             reapply: Notify::new(),
             early_round: Notify::new(),
-            needs_snapshot: AtomicBool::default(),
+            // The file system may just have recovered writes after a power cut, which looks like no change.
+            snapshots_required: AtomicU32::new(1),
+            snapshots_provided: AtomicU32::new(0),
+            hash_requested: Notify::new(),
+            hashed: watch::Sender::default(),
             last_round: Mutex::default(),
-            current_at: Mutex::default(),
+            freshness: Mutex::default(),
             pins: Mutex::default(),
         }
     }
@@ -151,7 +162,9 @@ impl Volume {
             }
             _ => false,
         };
-        is_target || self.is_pinned(snapshot, Purpose::Input)
+        let is_original =
+            self.store.meta().unproven.is_some_and(|moved| moved.snapshot == snapshot);
+        is_target || is_original || self.is_pinned(snapshot, Purpose::Input)
     }
 
     /// Deletes a snapshot, unless an operation depends on it. Returns whether it is gone.
@@ -186,7 +199,7 @@ impl Volume {
         if self.store.is_read_only() || self.store.is_reverted() {
             Some(VolumeFault::Unusable)
         } else {
-            self.store.meta().corrupt.then_some(VolumeFault::Corrupt)
+            self.store.meta().needs_repair().then_some(VolumeFault::Corrupt)
         }
     }
 
@@ -230,17 +243,29 @@ impl Volume {
         let _ = self.assignment.subscribe().wait_for(has_ended).await;
     }
 
-    /// Returns a scheduled snapshot of the live data, and takes one only if the data has changed or has been backed up.
+    pub async fn dial(&self, peer: &AgentId) -> Result<Stream, VolumeError> {
+        let peers = self.node.peers.get();
+        peers.ok_or_else(|| VolumeError::transfer("the agent is not running"))?.dial(peer).await
+    }
+
+    /// Makes [`Self::snapshot_if_changed`] take one snapshot, even if the data seems unchanged.
+    pub fn require_snapshot(&self) {
+        self.snapshots_required.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns a scheduled snapshot of the live data, and takes one only if the data has changed or one is required.
     pub async fn snapshot_if_changed(&self, epoch: u64) -> Result<Snapshot, VolumeError> {
         let _exclusive = self.snapshot_lock.lock().await;
+        let required = self.snapshots_required.load(Ordering::Relaxed);
         // Each epoch starts with a snapshot, which is newer than any that a previous owner kept.
-        if !self.needs_snapshot.swap(false, Ordering::Relaxed)
+        if self.snapshots_provided.load(Ordering::Relaxed) == required
             && let Some(current) = self.store.current_snapshot().await?
             && current.id.epoch == epoch
         {
             return Ok(current);
         }
         let snapshot = self.store.take_snapshot(epoch, SnapshotKind::Scheduled).await?;
+        self.snapshots_provided.store(required, Ordering::Relaxed);
         self.report_data();
         Ok(snapshot)
     }
@@ -256,7 +281,8 @@ impl Volume {
             _ => expired_snapshots(&snapshots),
         };
         for snapshot in doomed {
-            if !self.is_pinned(snapshot, Purpose::Replication) {
+            let awaits_hash = self.store.meta().hash_status(snapshot) == Some(HashStatus::Pending);
+            if !awaits_hash && !self.is_pinned(snapshot, Purpose::Replication) {
                 self.delete_unless_input(snapshot).await?;
             }
         }

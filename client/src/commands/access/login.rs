@@ -88,11 +88,7 @@ pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
         )
         .await?;
     login.token = response.parse()?.token;
-    let previous = Logins::edit(|logins| {
-        let previous = logins.at(&address).cloned();
-        logins.put(login.clone());
-        previous
-    })?;
+    let previous = Logins::edit(|logins| logins.put(login.clone()))?;
     // The first request with the new token also fetches the cluster's nodes.
     let identity = Client::new(Target::Https(login.into())).call(op::GetCurrentUser::new()).await;
     if let Some(previous) = previous {

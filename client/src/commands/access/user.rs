@@ -297,15 +297,6 @@ fn piped_line() -> Result<String> {
 }
 
 async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<u8> {
-    let tokens = user(client, &args.user).await?.map(|user| user.tokens).unwrap_or_default();
-    if tokens.iter().any(|token| token.name == args.name) {
-        bail!(
-            "{0} already has a token named {1}, which may be in use. Revoke it first with \
-             `bramble user rm-token {0} {1}`",
-            args.user,
-            args.name
-        );
-    }
     let owner = token_owner(client, &args.user).await?;
     let mut body = TokenChange { days: args.days, current_password: None };
     if args.confirm_password {

@@ -4,7 +4,7 @@
 use crate::output::note;
 use anyhow::{Context, Result, bail};
 use bramble_io::backup::{is_sealed, open};
-use bramble_protocol::backup::{BackupContents, STATE_FILE};
+use bramble_protocol::backup::{BackupContents, STATE_FILE, backup_time};
 use bramble_protocol::secret::Secret;
 use std::fs;
 use std::num::NonZeroUsize;
@@ -83,9 +83,13 @@ pub(super) fn backups(parent: &Path) -> Result<Vec<Saved>> {
     let entries =
         fs::read_dir(parent).with_context(|| format!("failed to read {}", parent.display()))?;
     let saved = |path: PathBuf| {
-        let name = path.file_name()?.to_str().filter(|_| path.join(STATE_FILE).is_file())?;
-        let id = name.strip_prefix(COMPLETE).or(name.strip_prefix(PARTIAL))?.into();
-        Some(Saved { id, is_partial: name.starts_with(PARTIAL), path })
+        let name = path.file_name()?.to_str()?;
+        let id = name.strip_prefix(COMPLETE).or(name.strip_prefix(PARTIAL))?;
+        // Without its state, a backup is damaged rather than absent.
+        let is_backup =
+            path.join(STATE_FILE).is_file() || (backup_time(id).is_some() && path.is_dir());
+        let (id, is_partial) = (id.into(), name.starts_with(PARTIAL));
+        is_backup.then_some(Saved { id, is_partial, path })
     };
     let mut all: Vec<Saved> = entries.flatten().filter_map(|entry| saved(entry.path())).collect();
     all.sort_by(|one, other| other.id.cmp(&one.id));
@@ -107,6 +111,8 @@ pub(super) fn expire(
     keep: NonZeroUsize,
     passphrase: Option<&Secret>,
 ) -> Result<()> {
+    let expired = newest.with_file_name(format!(".expired-{cluster}"));
+    let _usually_absent = fs::remove_dir_all(&expired);
     let mut older = backups(newest.parent().unwrap_or(newest))?;
     older.retain(|saved| {
         saved.cluster().as_deref() == Some(cluster) && saved.path.file_name() != newest.file_name()
@@ -144,9 +150,8 @@ pub(super) fn expire(
             continue;
         }
         note!("deleting the old backup {}", path.display());
-        // Without this file, the rest does not count as a backup.
-        let removed =
-            fs::remove_file(path.join(STATE_FILE)).and_then(|()| fs::remove_dir_all(path));
+        // An interrupted deletion must not look like damage.
+        let removed = fs::rename(path, &expired).and_then(|()| fs::remove_dir_all(&expired));
         removed.with_context(|| {
             format!("the backup is saved, but {} was not deleted", path.display())
         })?;

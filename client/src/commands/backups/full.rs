@@ -1,7 +1,7 @@
 //! `backup --all`: writes the state, images, volumes and host directories to a directory.
 
 use super::directory::{self, Unfinished};
-use super::sealed_file::SealedWriter;
+use super::sealed_file::ItemWriter;
 use super::{report, state};
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
@@ -118,15 +118,15 @@ async fn receive(
     let secret = SealingKey::generate()?;
     let (key, mut frames) =
         (Arc::new(SealingKey::new(&secret)?), client.backup_data(options).await?);
-    let (mut items, mut writer): (Vec<BackupItem>, Option<SealedWriter>) = (Vec::new(), None);
+    let (mut items, mut writer): (Vec<BackupItem>, Option<ItemWriter>) = (Vec::new(), None);
     while let Some(frame) = frames.next().await? {
         match frame {
             BackupFrame::Progress(step) if bar.is_hidden() => note!("{step}"),
             BackupFrame::Progress(step) => bar.set_message(escape_line(&step)),
             BackupFrame::Item(item) => {
                 let path = format!("{:05}.tar.sealed", items.len() + 1);
-                let next = SealedWriter::create(directory, &path, key.clone())?;
-                writer.replace(next).map(SealedWriter::finish).transpose()?;
+                let next = ItemWriter::create(directory, &path, key.clone())?;
+                writer.replace(next).map(ItemWriter::finish).transpose()?;
                 items.push(BackupItem { path, ..item });
             }
             BackupFrame::Data(bytes) => {
@@ -139,7 +139,7 @@ async fn receive(
             BackupFrame::Done(_) | BackupFrame::Failed(_) => {}
         }
     }
-    writer.map(SealedWriter::finish).transpose()?;
+    writer.map(ItemWriter::finish).transpose()?;
     let mut contents = BackupContents { key: Some(secret), ..frames.result };
     for failed in contents.set_items(items) {
         std::fs::remove_file(directory.join(failed.path))?;

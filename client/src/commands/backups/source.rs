@@ -1,7 +1,7 @@
 //! The full backups that a command reads: from a directory, or through the cluster from a restic repository.
 
 use super::args::{PlaceArgs, RepositoryArgs};
-use super::sealed_file::SealedReader;
+use super::sealed_file::ItemReader;
 use super::{directory, passphrase};
 use crate::api::{Body, Client, ResticOverrides};
 use crate::output::note;
@@ -251,7 +251,7 @@ impl Source {
     /// Checks that an item's file is present and has its full length.
     pub fn check(&self, item: &BackupItem) -> Result<()> {
         self.files.as_ref().map_or(Ok(()), |(directory, key)| {
-            SealedReader::open(directory, item, key.clone()).map(drop)
+            ItemReader::open(directory, item, key.clone()).map(drop)
         })
     }
 
@@ -263,7 +263,7 @@ impl Source {
         bar: &ProgressBar,
     ) -> Result<Body> {
         if let Some((directory, key)) = &self.files {
-            let mut reader = SealedReader::open(directory, item, key.clone())?;
+            let mut reader = ItemReader::open(directory, item, key.clone())?;
             return Ok(body(
                 stream::iter(std::iter::from_fn(move || reader.read().transpose())),
                 bar.clone(),

@@ -4,7 +4,7 @@ use super::compose_files::locate;
 use crate::api::Client;
 use crate::output::note;
 use anyhow::{Context, Result};
-use bramble_compose::Cluster;
+use bramble_compose::{Cluster, Resources, missing_source};
 use bramble_protocol::native::{BindRequest, Binding, BoundPath};
 use bramble_protocol::operations as op;
 use std::collections::BTreeMap;
@@ -17,6 +17,17 @@ pub fn binding(node: &str, directory: &Path, sources: Vec<String>) -> Result<Bin
         Ok((source, path.ok().context("the path of the project is not UTF-8")?))
     };
     Ok(Binding { node: node.into(), paths: sources.into_iter().map(path).collect::<Result<_>>()? })
+}
+
+/// Fails if a path that must not be created is missing on this host. On other nodes, the task waits for it.
+pub fn check_required(resources: &Resources, is_on_only_node: bool) -> Result<()> {
+    let is_missing_here = |path: &String| {
+        (is_on_only_node || resources.binds.contains_key(path)) && !Path::new(path).exists()
+    };
+    match resources.required_paths.iter().find(|(path, _)| is_missing_here(path)) {
+        Some((path, location)) => Err(missing_source(location, path).into()),
+        None => Ok(()),
+    }
 }
 
 /// Creates the missing directories, as Docker does, and permits the paths on this node. The paths must come from

@@ -4,7 +4,7 @@ use super::build::Builder;
 use super::definition::{self, Definition};
 use super::facts::{self, Needs};
 use super::project_args::{ProjectArgs, Pull, Verb};
-use super::project_source::{Loaded, Origin};
+use super::project_source::{self, Loaded, Origin};
 use super::resources::{self, Images, Provisioner};
 use super::submit::Submitted;
 use super::{binds, compat, compose_files, dry_run};
@@ -51,8 +51,12 @@ async fn plan_loaded<'a>(
     let mut cluster = facts::cluster(client, Needs::ALL).await?;
     cluster.removes_orphans = args.options.remove_orphans;
     let identity = loaded.identify(&args.source, &cluster)?;
-    let options =
-        options(args, &loaded, &identity, &cluster, facts::own_node(client, &cluster).await?)?;
+    let own_node = facts::own_node(client, &cluster).await?;
+    let is_on_only_node = own_node.is_some() && !cluster.has_several_nodes;
+    let mut options = options(args, &loaded, &identity, &cluster, own_node)?;
+    if !loaded.project.unknown_keys().is_empty() {
+        options.deployed_keys = project_source::deployed_keys(client, &identity).await;
+    }
     let mut local = match loaded.directory() {
         Some(directory) => local_files(&loaded, directory, &identity, &options, &cluster)?,
         None => {
@@ -104,6 +108,9 @@ async fn plan_loaded<'a>(
         require_images(client, &draft, &cluster).await?;
     }
     let plan = facts::complete(client, request, &mut cluster, &draft, dry_run).await?;
+    if loaded.directory().is_some() {
+        binds::check_required(&plan.resources, is_on_only_node)?;
+    }
     definition::classify(plan.definition())?.warn(&loaded.title);
     let loaded = Loaded { source: ProjectSource { local, ..loaded.source }, ..loaded };
     Ok(Planned { client, args, loaded, identity, cluster, plan, files, store })
@@ -147,6 +154,7 @@ fn options(
         pulls_all: args.options.pull == Some(Pull::Always),
         tolerates_unknown_images: args.options.dry_run,
         force: args.force,
+        deployed_keys: Vec::new(),
     })
 }
 

@@ -57,6 +57,13 @@ pub(super) async fn fetch(
     Ok((stored.source.with_context(missing)?, stored.basis))
 }
 
+/// Returns the unknown keys in the files of the deployed revision, if there is one that this user may read.
+pub(super) async fn deployed_keys(client: &Client, identity: &Identity) -> Vec<String> {
+    let Ok((source, _)) = fetch(client, &identity.group, None).await else { return Vec::new() };
+    let project = load_stored(&source, &identity.name, &[]);
+    project.map(|project| project.unknown_keys().to_vec()).unwrap_or_default()
+}
+
 impl Loaded {
     pub async fn open(client: &Client, args: &SourceArgs, services: &[String]) -> Result<Self> {
         match stored_name(None, args) {

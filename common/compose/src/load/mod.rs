@@ -158,6 +158,11 @@ impl Project {
             .map(|(name, _)| name.as_str())
     }
 
+    /// Returns the locations of the keys that Compose does not have.
+    pub fn unknown_keys(&self) -> &[String] {
+        &self.notes.unknown_keys
+    }
+
     /// Returns the notes about unset variables and ignored keys.
     ///
     /// # Errors

@@ -48,6 +48,8 @@ pub struct Options {
     pub tolerates_unknown_images: bool,
     /// Accepts second writers, and keys that have no effect.
     pub force: bool,
+    /// The unknown keys of the project's deployed files, which stay deployable.
+    pub deployed_keys: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -158,6 +160,15 @@ impl Plan {
         options: &Options,
         cluster: &Cluster,
     ) -> Result<(), TranslateError> {
+        let mut unknown = project.unknown_keys().iter();
+        if let Some(key) =
+            unknown.find(|key| !options.force && !options.deployed_keys.contains(key))
+        {
+            return Err(TranslateError::at(
+                key,
+                "unknown Compose key: correct or remove it, or ignore it with --force",
+            ));
+        }
         for (key, problem) in &project.notes.mistakes {
             let mut owners = self
                 .spec

@@ -114,7 +114,7 @@ alert_kinds! {
     /// The owner of a replicated volume is unreachable, has a failed disk or went back in time, or a volume or a
     /// bound path waits for its data from a backup.
     VolumeUnavailable: "volume-unavailable", Cluster, Short;
-    /// A node has data that its volume lacks: a `diverged` snapshot after a failover, or orphaned data
+    /// A node has data that its volume lacks: a `diverged` snapshot after a failover or a move, or orphaned data
     /// with the volume's name.
     VolumeDiverged: "volume-diverged", Cluster, Immediate;
     /// A volume is set to [fail over automatically](../guides/volumes.md#automatic-failover), but cannot.

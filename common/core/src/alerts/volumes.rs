@@ -205,7 +205,7 @@ fn divergence(snapshot: SnapshotId, host: &str) -> String {
         )
     } else {
         format!(
-            "snapshot {snapshot} has the data of its previous owner {host}: writes that were not replicated, or older data if that disk went back in time"
+            "snapshot {snapshot} has the data of its previous owner {host}: writes that were not replicated, data that a move could not prove to have copied exactly, or older data if that disk went back in time"
         )
     }
 }

@@ -98,6 +98,7 @@ impl Review<'_> {
             init: _,
             no_new_privileges: _,
             no_healthcheck: _,
+            discards_output: _,
             interactive: _,
             unconfined,
             networks: _,

@@ -130,7 +130,14 @@ pub enum Command {
         join_token: Sealed,
     },
     /// Create or replace a secret, encrypted with the data key `key_id`.
-    PutSecret { name: String, key_id: String, value: Sealed },
+    PutSecret {
+        name: String,
+        key_id: String,
+        value: Sealed,
+        /// See [`crate::model::SecretRecord::is_internal`].
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_internal: bool,
+    },
     /// Remove a secret. Tasks that have already received it are unaffected.
     RemoveSecret { name: String },
     /// Resize running tasks to their app's current size. Each task is revalidated and left
@@ -194,6 +201,10 @@ pub enum Command {
     /// Records the digests that tags have at their registries, by qualified name. Requires
     /// [`crate::level::DOCKER_LIFECYCLE`].
     RecordTags { digests: BTreeMap<String, String> },
+    /// Record what a check for updates has found. Unlike a pull, it does not affect the next deployment.
+    RecordChecks { digests: BTreeMap<String, String> },
+    /// Begin or end the time in which an update pulls its images.
+    AwaitImages { id: DeploymentId, app_id: AppId, wait: crate::model::ImageWait },
     /// Sets an app's update error, and the other parts that `updates` has. Requires the same level.
     RecordUpdates { app_id: AppId, updates: crate::model::ImageUpdates },
     /// Create, change or remove a user of the API.
@@ -286,7 +297,9 @@ impl Command {
             Command::ChangeApps { changes: apps, .. } | Command::ChangeGroup { apps, .. } => apps
                 .iter()
                 .filter_map(|change| match change {
-                    AppChange::Create(app) | AppChange::Update(app) => Some(app),
+                    AppChange::Create(app) | AppChange::Update(app) | AppChange::Edit(app) => {
+                        Some(app)
+                    }
                     _ => None,
                 })
                 .collect(),
@@ -298,7 +311,7 @@ impl Command {
     pub fn disk_priority(&self) -> DiskPriority {
         let is_stop = |change: &AppChange| match change {
             AppChange::Remove(_) => true,
-            AppChange::Update(app) => app.instances == 0,
+            AppChange::Update(app) | AppChange::Edit(app) => app.instances == 0,
             AppChange::Reuse { instances, .. } => *instances == 0,
             AppChange::Create(_) | AppChange::Restart(_) => false,
         };
@@ -392,6 +405,8 @@ pub enum AppChange {
     Create(App),
     /// Replace an app. Rejected if the app does not exist.
     Update(App),
+    /// Like `Update`, but the app keeps the digests of the tags that it already has.
+    Edit(App),
     Restart(AppId),
     Remove(AppId),
     /// Create or replace an app from a definition that is already in the state, which keeps the
@@ -416,9 +431,22 @@ impl AppChange {
         AppChange::Reuse { id: app.id.clone(), version: app.version, instances: app.instances }
     }
 
+    /// Converts an [`AppChange::Update`] to an [`AppChange::Edit`], once all masters know it.
+    pub fn keeping_digests(self, state: &State) -> AppChange {
+        match self {
+            AppChange::Update(app)
+                if state.supports(crate::level::KEPT_DIGESTS)
+                    && app.tagged_images().next().is_some() =>
+            {
+                AppChange::Edit(app)
+            }
+            other => other,
+        }
+    }
+
     pub fn app_id(&self) -> &AppId {
         match self {
-            AppChange::Create(app) | AppChange::Update(app) => &app.id,
+            AppChange::Create(app) | AppChange::Update(app) | AppChange::Edit(app) => &app.id,
             AppChange::Restart(id) | AppChange::Remove(id) | AppChange::Reuse { id, .. } => id,
         }
     }

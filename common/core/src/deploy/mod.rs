@@ -34,7 +34,7 @@ pub use expired::{expired, next_expiry};
 pub use global::{global_instances, scale_global};
 pub use layers::is_cyclic;
 pub use plan::{plan, plan_with_restarts, stop_dependents_first};
-pub use prefetch::{ImagePull, image_pulls, needs_prefetch, prefetch_agents};
+pub use prefetch::{ImagePull, NeededPrefetch, image_pulls, needs_prefetch, prefetch_agents};
 pub use progress::{Progress, Stage, VersionProgress, progress};
 pub use rebalance::{
     REBALANCE_AFTER_MS, REBALANCE_FOR_MS, REBALANCE_MOVE_TIMEOUT_MS, REBALANCE_MOVES_MAX,
@@ -92,7 +92,7 @@ pub enum Status {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Moves {
     add: u32,
-    /// New instances of the stable version, which keeps running during a rollout.
+    /// New instances of the stable version, which keeps running during a rollout or a prefetch.
     add_stable: u32,
     stop: Vec<InstanceId>,
     /// Running instances to resize in place.
@@ -151,9 +151,10 @@ fn moves(deployment: &Deployment, state: &State, action: &DeploymentAction, now:
                 deployment.original.apps.get(&action.app_id).map_or(0, |a| a.instances);
             scale::moves(state, app, &sets, app.instances > previous_count)
         }
-        ActionKind::Restart => match rollout {
-            Some(rollout) => staged::moves(record, rollout, &sets),
-            None => {
+        ActionKind::Restart => match (rollout, deployment.awaits_images(&action.app_id)) {
+            (Some(rollout), _) => staged::moves(record, rollout, &sets),
+            (None, Some(stable)) => prefetch::moves(state, record, stable, &sets),
+            (None, None) => {
                 let proven = sets.available_count(state, now);
                 let moves = resize::moves(state, app, &sets);
                 moves.unwrap_or_else(|| restart::moves(app, &sets, proven))

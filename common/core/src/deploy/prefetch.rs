@@ -1,17 +1,19 @@
 //! Finds the updates that must pull their images before they begin.
 //!
-//! An update that stops old tasks before the new ones are ready would otherwise add the time of the
-//! pull to its downtime, and would take the app down if the image does not exist.
+//! Until then, the previous version keeps running, and is launched again if its tasks are lost. An update
+//! would otherwise add the time of the pull to its downtime, and would take the app down if the image does not
+//! exist or the power fails.
 
 use super::instance_sets::InstanceSets;
-use super::resize;
 use super::upgrade::Bounds;
+use super::{Moves, resize, scale};
 use crate::level;
 use crate::model::{
-    ActionKind, AgentId, App, AppRecord, Deployment, Offer, SecretUse, State, Task, TaskState,
-    Time, qualified_name,
+    ActionKind, AgentId, App, AppRecord, Deployment, ImageWait, LaunchDelay, Offer, SecretUse,
+    StableVersion, State, Time, qualified_name,
 };
 use crate::scheduler::forecast;
+use std::collections::BTreeSet;
 
 /// An image that a new task needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,38 +25,81 @@ pub struct ImagePull {
     pub login_secret: Option<String>,
 }
 
-/// Returns the apps whose current step needs a prefetch, each with a task that it protects.
+/// An update that cannot begin before its images have been pulled.
+pub struct NeededPrefetch<'a> {
+    pub record: &'a AppRecord,
+    /// The version that runs meanwhile.
+    pub stable: StableVersion,
+}
+
+/// Returns the apps whose current step needs a prefetch.
 pub fn needs_prefetch<'a>(
     deployment: &'a Deployment,
     state: &'a State,
-) -> impl Iterator<Item = (&'a AppRecord, &'a Task)> {
+) -> impl Iterator<Item = NeededPrefetch<'a>> {
     let restarts =
         deployment.current_actions().iter().filter(|action| action.kind == ActionKind::Restart);
     restarts.filter(|_| state.supports(level::PREFETCH)).filter_map(|action| {
         let record = state.apps.get(&action.app_id)?;
-        let app = &*record.app;
-        let is_staged = deployment.rollouts.get(&app.id).is_some_and(|rollout| rollout.is_staged());
-        if is_staged || Bounds::of(app).min_healthy >= app.instances {
-            return None;
-        }
-        let pulls = image_pulls(state, app);
-        let is_new_to = |old: &App| {
-            let differs = |pull: &ImagePull| {
-                old.images().all(|image| {
-                    qualified_name(&state.reference_to_run(old, &image))
-                        != qualified_name(&pull.reference)
-                })
-            };
-            pulls.iter().any(|pull| pull.force_pull || differs(pull))
+        let stable = match deployment.image_waits.get(&action.app_id) {
+            Some(ImageWait::Pulling(stable)) => *stable,
+            Some(ImageWait::Done) => return None,
+            None => version_to_keep(deployment, state, record)?,
         };
-        let sets = InstanceSets::of(state, &app.id);
-        let outdated =
-            sets.old.iter().filter(|instance| state.app_of(instance).is_some_and(is_new_to));
-        let task = outdated
-            .filter_map(|instance| state.instances.get(&instance.id)?.task.as_ref())
-            .find(|task| task.state == TaskState::Running)?;
-        resize::moves(state, app, &sets).is_none().then_some((record, task))
+        Some(NeededPrefetch { record, stable })
     })
+}
+
+/// Returns the version that an update would replace with other images, unless the update has begun.
+fn version_to_keep(
+    deployment: &Deployment,
+    state: &State,
+    record: &AppRecord,
+) -> Option<StableVersion> {
+    let app = &*record.app;
+    let original = deployment.original.apps.get(&app.id)?;
+    let is_staged = deployment.rollouts.get(&app.id).is_some_and(|rollout| rollout.is_staged());
+    let pulls = image_pulls(state, app);
+    if is_staged || pulls.is_empty() || app.instances == 0 || original.instances == 0 {
+        return None;
+    }
+    let sets = InstanceSets::of(state, &app.id);
+    if !sets.new.is_empty() || resize::moves(state, app, &sets).is_some() {
+        return None;
+    }
+    let serving_first = sets.old.iter().min_by_key(|instance| !sets.serves(&instance.id));
+    let old = match serving_first {
+        Some(instance) => state.app_of(instance)?,
+        None if record.known_good.contains(&original.last_config_change) => {
+            record.at_version(original.version)?
+        }
+        None => return None,
+    };
+    // With `forcePullImage`, a node falls back to the image that it has, so only the downtime is at stake.
+    let stops_first = Bounds::of(app).min_healthy < app.instances;
+    let is_new = |pull: &ImagePull| {
+        let differs = |image: String| {
+            qualified_name(&state.reference_to_run(old, &image)) != qualified_name(&pull.reference)
+        };
+        (pull.force_pull && stops_first) || old.images().all(differs)
+    };
+    pulls.iter().any(is_new).then(|| StableVersion {
+        version: old.version,
+        instances: original.instances,
+        delay: LaunchDelay::default(),
+    })
+}
+
+/// Returns the moves that replace lost instances of the stable version.
+pub(super) fn moves(
+    state: &State,
+    record: &AppRecord,
+    stable: StableVersion,
+    sets: &InstanceSets<'_>,
+) -> Moves {
+    let Some(app) = record.at_version(stable.version) else { return Moves::default() };
+    let app = App { instances: stable.instances, ..app.clone() };
+    Moves { add_stable: scale::to_count(state, &app, sets).add, ..Moves::default() }
 }
 
 /// Returns the images of an app, or of a pod's containers.
@@ -80,7 +125,7 @@ pub fn image_pulls(state: &State, app: &App) -> Vec<ImagePull> {
 }
 
 /// Predicts which agents get the new tasks. Like the scheduler, it avoids agents on which the app
-/// keeps failing, unless no other agent fits.
+/// keeps failing, unless no other agent fits. If none has room yet, they will take the place of the old tasks.
 pub fn prefetch_agents(
     state: &State,
     offers: Vec<Offer>,
@@ -92,6 +137,12 @@ pub fn prefetch_agents(
     let mut placements = forecast(state, preferred.collect(), &record.app).placements;
     if placements.is_empty() && !avoided.is_empty() {
         placements = forecast(state, offers, &record.app).placements;
+    }
+    if placements.is_empty() {
+        let tasks =
+            state.instances_of(&record.app.id).filter_map(|instance| instance.task.as_ref());
+        let reachable = tasks.filter(|task| !state.is_unreachable(task));
+        return Vec::from_iter(BTreeSet::from_iter(reachable.map(|task| task.agent_id.clone())));
     }
     placements.into_keys().collect()
 }

@@ -1,7 +1,8 @@
 //! Deployments: changes that are applied in steps. The actions of a step run concurrently.
 
 use super::{
-    App, AppId, DeploymentId, GroupId, GroupRecord, RollbackOf, Rollout, RolloutPhase, Time,
+    App, AppId, DeploymentId, GroupId, GroupRecord, ImageWait, RollbackOf, Rollout, RolloutPhase,
+    StableVersion, Time,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -79,6 +80,9 @@ pub struct Deployment {
     /// The rollout of each app that has one.
     #[serde(default)]
     pub rollouts: BTreeMap<AppId, Rollout>,
+    /// The apps whose update needs new images.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub image_waits: BTreeMap<AppId, ImageWait>,
     /// The deployment that this one rolls back.
     #[serde(default)]
     #[serde(rename = "undoes")]
@@ -104,6 +108,14 @@ impl Deployment {
     pub fn can_be_promoted(&self) -> bool {
         let has = |phase| self.apps_in_phase(phase).next().is_some();
         has(RolloutPhase::Waiting) && !has(RolloutPhase::Trying)
+    }
+
+    /// Returns the version that an app keeps launching while its update pulls images.
+    pub fn awaits_images(&self, id: &AppId) -> Option<StableVersion> {
+        match self.image_waits.get(id)? {
+            ImageWait::Pulling(stable) => Some(*stable),
+            ImageWait::Done => None,
+        }
     }
 
     /// Whether an app of the deployment is a pod.

@@ -205,6 +205,21 @@ impl State {
         tag.digests.first().map(String::as_str)
     }
 
+    /// Returns the digest that a tag had when it was last checked or pulled.
+    pub fn newest_digest(&self, reference: &str) -> Option<&str> {
+        let checked =
+            self.checked_tags.get(&qualified_name(reference)).and_then(|tag| tag.digests.first());
+        checked.map(String::as_str).or_else(|| self.pulled_digest(reference))
+    }
+
+    /// Returns whether one of an app's tags is known to have another digest than the app runs.
+    pub fn has_newer_image(&self, app: &App) -> bool {
+        app.tagged_images().any(|image| {
+            self.newest_digest(&image)
+                .is_some_and(|newest| self.recorded_digest(app, &image) != Some(newest))
+        })
+    }
+
     /// Returns the digest with which the tasks of a definition run one of its images, if it has one.
     pub fn recorded_digest<'a>(&'a self, app: &'a App, reference: &str) -> Option<&'a str> {
         let name = qualified_name(reference);

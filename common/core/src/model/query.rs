@@ -204,12 +204,26 @@ impl State {
         self.deployments.values().find_map(|d| d.rollouts.get(app_id))
     }
 
-    /// Returns an app's rollout mutably.
-    pub(crate) fn rollout_mut(&mut self, app_id: &AppId) -> Option<&mut Rollout> {
-        self.deployments
-            .values_mut()
-            .find(|deployment| deployment.rollouts.contains_key(app_id))
-            .and_then(|deployment| Arc::make_mut(deployment).rollouts.get_mut(app_id))
+    /// Returns the version that an app keeps launching although it has a newer one.
+    pub fn stable_version(&self, app_id: &AppId) -> Option<StableVersion> {
+        let of_rollout = self.staged_rollout(app_id).map(|rollout| StableVersion {
+            version: rollout.stable,
+            instances: rollout.stable_instances,
+            delay: rollout.stable_delay,
+        });
+        of_rollout.or_else(|| self.deployments.values().find_map(|d| d.awaits_images(app_id)))
+    }
+
+    /// Returns the launch delay of an app's [`State::stable_version`].
+    pub(crate) fn stable_delay_mut(&mut self, app_id: &AppId) -> Option<&mut LaunchDelay> {
+        let has_one = |deployment: &&mut Arc<Deployment>| {
+            deployment.rollouts.contains_key(app_id) || deployment.awaits_images(app_id).is_some()
+        };
+        let deployment = Arc::make_mut(self.deployments.values_mut().find(has_one)?);
+        match deployment.image_waits.get_mut(app_id) {
+            Some(ImageWait::Pulling(stable)) => Some(&mut stable.delay),
+            _ => deployment.rollouts.get_mut(app_id).map(|rollout| &mut rollout.stable_delay),
+        }
     }
 
     /// Returns an app's rollout while the stable version still runs next to the new one.
@@ -231,7 +245,7 @@ impl State {
         if record.is_current(instance.version) {
             return record.delay;
         }
-        self.staged_rollout(&instance.app_id).map_or(record.delay, |rollout| rollout.stable_delay)
+        self.stable_version(&instance.app_id).map_or(record.delay, |stable| stable.delay)
     }
 
     /// Deployments that lock any of these apps, in id order.

@@ -79,6 +79,22 @@ impl Rollout {
     }
 }
 
+/// The version that an app keeps launching while a newer one is on trial or has no image yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StableVersion {
+    pub version: Time,
+    pub instances: u32,
+    /// Separate from the app's launch delay, which the newer version's failures raise.
+    pub delay: LaunchDelay,
+}
+
+/// Whether an update has the images that it needs to begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ImageWait {
+    Pulling(StableVersion),
+    Done,
+}
+
 /// Identifies a deployment that another one rolls back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RollbackOf {

@@ -88,6 +88,9 @@ pub struct SecretRecord {
     pub version: u64,
     pub created_at: Time,
     pub changed_at: Time,
+    /// Whether the cluster stores it for itself, such as the key of a CA.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_internal: bool,
 }
 
 /// A secret as one task uses it.

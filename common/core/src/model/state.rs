@@ -90,6 +90,9 @@ pub struct State {
     /// The digest that each tag had when it was last pulled, by full name. New app versions get it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pulled_tags: BTreeMap<String, ImageName>,
+    /// What a check for updates has found since then. It is only shown.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub checked_tags: BTreeMap<String, ImageName>,
     /// The retained data of removed instances, below [`crate::level::VOLUME_RECORDS`].
     #[serde(default)]
     #[serde(rename = "kept")]

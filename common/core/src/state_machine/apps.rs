@@ -152,7 +152,11 @@ fn resolved_draft(
 ) -> Result<Draft, Rejection> {
     let mut draft = draft(state, groups, apps)?;
     service_ports::assign(state, &mut draft.apps)?;
-    draft.apps.values_mut().flatten().for_each(|app| images::assign_digests(state, app));
+    let edits = apps.iter().filter(|change| matches!(change, AppChange::Edit(_)));
+    let edited: BTreeSet<&AppId> = edits.map(AppChange::app_id).collect();
+    for app in draft.apps.values_mut().flatten() {
+        images::assign_digests(state, edited.contains(&app.id), app);
+    }
     draft
         .apps
         .values_mut()
@@ -213,8 +217,17 @@ fn deployment(
         deploy::stop_dependents_first(&mut plan, &target);
     }
     let (id, version, rollouts) = (id.clone(), draft.version, BTreeMap::new());
-    let mut deployment =
-        Deployment { id, version, plan, current_step: 0, original, target, rollouts, rollback_of };
+    let mut deployment = Deployment {
+        id,
+        version,
+        plan,
+        current_step: 0,
+        original,
+        target,
+        rollouts,
+        image_waits: BTreeMap::new(),
+        rollback_of,
+    };
     // A rollback never gets a rollout; otherwise two versions could replace each other forever.
     if deployment.rollback_of.is_none() {
         deployment.rollouts = rollouts::of(state, &deployment);
@@ -326,7 +339,8 @@ fn health_check_count(app: &App) -> u32 {
 fn used_versions(state: &State, id: &AppId) -> BTreeSet<Time> {
     let rollouts = state.deployments.values().filter_map(|deployment| deployment.rollouts.get(id));
     let running = state.instances_of(id).flat_map(|i| [i.version, i.assigned_version()]);
-    running.chain(rollouts.map(|rollout| rollout.stable)).collect()
+    let stable = state.stable_version(id).map(|stable| stable.version);
+    running.chain(rollouts.map(|rollout| rollout.stable)).chain(stable).collect()
 }
 
 /// Retains the latest versions, those that an instance runs, and the rollback targets of rollouts.

@@ -32,7 +32,7 @@ pub(super) fn draft(
     let mut restarts = BTreeSet::new();
     for change in changes {
         let (id, app) = match change {
-            AppChange::Create(app) | AppChange::Update(app) => {
+            AppChange::Create(app) | AppChange::Update(app) | AppChange::Edit(app) => {
                 (&app.id, Some(Arc::new(app.clone())))
             }
             AppChange::Restart(id) => (id, current(state, &apps, id).cloned()),
@@ -52,7 +52,7 @@ pub(super) fn draft(
             AppChange::Restart(_) => restarts.insert(id.clone()),
             // A replaced or removed app needs no separate restart.
             AppChange::Create(_) | AppChange::Remove(_) => restarts.remove(id),
-            AppChange::Update(_) | AppChange::Reuse { .. } => false,
+            AppChange::Update(_) | AppChange::Edit(_) | AppChange::Reuse { .. } => false,
         };
         apps.insert(id.clone(), app);
     }

@@ -14,6 +14,7 @@ pub(super) fn name(
 ) -> Vec<Event> {
     for (name, digests) in images {
         state.pulled_tags.remove(name);
+        state.checked_tags.remove(name);
         let same = state.image_names.remove(name).filter(|image| image.digests == *digests);
         let by_operator = by_operator && same.as_ref().is_none_or(|image| image.by_operator);
         let unchanged = same.filter(|_| state.supports(level::DOCKER_LIFECYCLE));
@@ -29,13 +30,26 @@ pub(super) fn name(
 }
 
 pub(super) fn record_tags(state: &mut State, digests: &BTreeMap<String, String>) -> Vec<Event> {
-    for (name, digest) in digests {
-        let image =
-            ImageName { digests: [digest.clone()].into(), since: state.now, by_operator: false };
-        state.pulled_tags.insert(name.clone(), image);
-    }
-    evict(&mut state.pulled_tags);
+    state.checked_tags.retain(|name, _| !digests.contains_key(name));
+    insert_tags(&mut state.pulled_tags, digests, state.now);
     Vec::new()
+}
+
+pub(super) fn record_checks(state: &mut State, digests: &BTreeMap<String, String>) -> Vec<Event> {
+    insert_tags(&mut state.checked_tags, digests, state.now);
+    Vec::new()
+}
+
+fn insert_tags(
+    tags: &mut BTreeMap<String, ImageName>,
+    digests: &BTreeMap<String, String>,
+    since: Time,
+) {
+    for (name, digest) in digests {
+        let image = ImageName { digests: [digest.clone()].into(), since, by_operator: false };
+        tags.insert(name.clone(), image);
+    }
+    evict(tags);
 }
 
 pub(super) fn record_updates(state: &mut State, id: &AppId, new: &ImageUpdates) -> Vec<Event> {
@@ -85,8 +99,9 @@ pub(super) fn prune_first_pulls(AppRecord { app, versions, first_pulls, .. }: &m
 }
 
 /// Sets the digests of a submitted definition. It keeps those of the stored version that it equals
-/// apart from in-place changes, so that scaling, restarts and rollbacks never change the code.
-pub(super) fn assign_digests(state: &State, submitted: &mut Arc<App>) {
+/// apart from in-place changes, so that scaling, restarts and rollbacks never change the code. Neither does
+/// an edit that keeps the tag.
+pub(super) fn assign_digests(state: &State, is_edit: bool, submitted: &mut Arc<App>) {
     if !state.supports(level::DOCKER_LIFECYCLE)
         || (submitted.image_digests.is_empty() && submitted.tagged_images().next().is_none())
     {
@@ -101,25 +116,29 @@ pub(super) fn assign_digests(state: &State, submitted: &mut Arc<App>) {
     };
     let own_version =
         record.and_then(|record| record.at_version(submitted.version)).filter(&mut continues);
-    let digests = match own_version
-        .or_else(|| record.map(|record| &*record.app).filter(&mut continues))
-    {
-        // An image update, or a restored definition.
-        _ if !requested.is_empty() && (own_version.is_some() || record.is_none()) => requested,
-        Some(stored) => stored.image_digests.clone(),
-        None => {
-            let digest = |name: String| {
-                let current = || record?.app.image_digests.get(&name).map(String::as_str);
-                let tagged = state.pulled_digest(&name).or_else(current)?;
-                let digest =
-                    state.held_digest(&submitted.id, &name, tagged).unwrap_or(tagged).to_string();
-                let is_first =
-                    record.is_some_and(|record| record.first_pulls.get(&name) == Some(&digest));
-                (!is_first).then_some((name, digest))
-            };
-            submitted.tagged_images().filter_map(digest).collect()
-        }
-    };
+    let digests =
+        match own_version.or_else(|| record.map(|record| &*record.app).filter(&mut continues)) {
+            // An image update, or a restored definition.
+            _ if !requested.is_empty() && (own_version.is_some() || record.is_none()) => requested,
+            Some(stored) => stored.image_digests.clone(),
+            None => {
+                let digest = |name: String| {
+                    let current = || record?.app.image_digests.get(&name).map(String::as_str);
+                    let last_pulled = || {
+                        let tagged = state.pulled_digest(&name).or_else(current)?;
+                        Some(state.held_digest(&submitted.id, &name, tagged).unwrap_or(tagged))
+                    };
+                    let kept = record
+                        .filter(|_| is_edit)
+                        .and_then(|record| state.recorded_digest(&record.app, &name));
+                    let digest = kept.or_else(last_pulled)?.to_string();
+                    let is_first =
+                        record.is_some_and(|record| record.first_pulls.get(&name) == Some(&digest));
+                    (!is_first).then_some((name, digest))
+                };
+                submitted.tagged_images().filter_map(digest).collect()
+            }
+        };
     if submitted.image_digests != digests {
         Arc::make_mut(submitted).image_digests = digests;
     }

@@ -27,8 +27,8 @@ pub(super) fn add(
     add_instances_of_version(state, app_id, version, desired, ids)
 }
 
-/// Adds waiting instances of the stable version during a rollout, at most as many as it lacks. Adds
-/// none once the rollout is over.
+/// Adds waiting instances of the app's stable version, at most as many as it lacks. Adds none once the
+/// app has no such version.
 pub(super) fn add_stable(
     state: &mut State,
     app_id: &AppId,
@@ -37,9 +37,8 @@ pub(super) fn add_stable(
     if !state.apps.contains_key(app_id) {
         return Err(Rejection::AppUnknown(app_id.clone()));
     }
-    let Some(rollout) = state.staged_rollout(app_id) else { return Ok(Vec::new()) };
-    let (version, desired) = (rollout.stable, rollout.stable_instances);
-    add_instances_of_version(state, app_id, version, desired, ids)
+    let Some(stable) = state.stable_version(app_id) else { return Ok(Vec::new()) };
+    add_instances_of_version(state, app_id, stable.version, stable.instances, ids)
 }
 
 /// Adds instances of a version until `desired` instances have its configuration.

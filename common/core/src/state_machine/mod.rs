@@ -158,7 +158,13 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::StoreCaKey { key_id, ca_key: ca, join_token } => {
             membership::store_ca(state, key_id, ca, join_token)
         }
-        Command::PutSecret { name, key_id, value } => secrets::put(state, name, key_id, value),
+        Command::PutSecret { name, key_id, value, is_internal } => {
+            secrets::put(state, name, key_id, value, *is_internal)
+        }
+        Command::AwaitImages { id, app_id, wait } => {
+            deployments::await_images(state, id, app_id, *wait)
+        }
+        Command::RecordChecks { digests } => Ok(images::record_checks(state, digests)),
         Command::RemoveSecret { name } => secrets::remove(state, name),
         Command::Deactivate { ids } => Ok(unreachable::deactivate(state, ids)),
         Command::Expunge { ids } => Ok(unreachable::expunge(state, ids)),

@@ -6,7 +6,7 @@ use crate::event::Event;
 use crate::model::{DataKey, NodeId, NodeRole, Sealed, SecretRecord, State, is_contents_secret};
 use std::collections::BTreeMap;
 
-/// Maximum number of secrets.
+/// Maximum number of secrets. The cluster's own secrets have the same limits, but are counted separately.
 pub const SECRETS_MAX: u32 = 1000;
 /// Maximum total size of all encrypted values. Every master holds them in memory, and the secrets
 /// for an agent's tasks must fit into one frame.
@@ -37,9 +37,13 @@ pub(super) fn put(
     name: &str,
     key_id: &str,
     value: &Sealed,
+    is_internal: bool,
 ) -> Result<Vec<Event>, Rejection> {
-    check(state, key_id, &[(name, value)].into())?;
+    check_kind(state, key_id, &[(name, value)].into(), is_internal)?;
     insert(state, name, value);
+    if let Some(record) = state.secrets.get_mut(name) {
+        record.is_internal = is_internal;
+    }
     Ok(Vec::new())
 }
 
@@ -54,12 +58,20 @@ pub(super) fn check(
     key_id: &str,
     new: &BTreeMap<&str, &Sealed>,
 ) -> Result<(), Rejection> {
+    check_kind(state, key_id, new, false)
+}
+
+fn check_kind(
+    state: &State,
+    key_id: &str,
+    new: &BTreeMap<&str, &Sealed>,
+    is_internal: bool,
+) -> Result<(), Rejection> {
     if !new.is_empty() && state.data_key.as_ref().is_none_or(|existing| existing.id != key_id) {
         return Err(Rejection::OtherDataKey);
     }
-    let mut all = BTreeMap::from_iter(
-        state.secrets.iter().map(|(name, record)| (name.as_str(), &record.value)),
-    );
+    let of_kind = state.secrets.iter().filter(|(_, record)| record.is_internal == is_internal);
+    let mut all = BTreeMap::from_iter(of_kind.map(|(name, record)| (name.as_str(), &record.value)));
     all.extend(new);
     all.retain(|name, _| !is_contents_secret(name));
     let count = u32::try_from(all.len()).unwrap_or(u32::MAX);
@@ -81,6 +93,7 @@ pub(super) fn insert(state: &mut State, name: &str, value: &Sealed) {
         version: 0,
         created_at: now,
         changed_at: now,
+        is_internal: false,
     });
     record.value = value.clone();
     record.version += 1;
@@ -99,6 +112,24 @@ pub(super) fn remove(state: &mut State, name: &str) -> Result<Vec<Event>, Reject
 mod tests {
     use super::*;
     use crate::model::Time;
+
+    fn put(
+        state: &mut State,
+        name: &str,
+        key: &str,
+        value: &Sealed,
+    ) -> Result<Vec<Event>, Rejection> {
+        super::put(state, name, key, value, false)
+    }
+
+    #[test]
+    fn the_clusters_secrets_and_those_of_users_do_not_displace_each_other() {
+        let (mut state, all) = (state_with_data_key(), sealed(SECRETS_BYTES_MAX as usize));
+        put(&mut state, "large", "k", &all).expect("within the limit");
+        super::put(&mut state, "ca", "k", &sealed(1), true).expect("counted separately");
+        put(&mut state, "large", "k", &all).expect("still within the limit");
+        assert!(super::put(&mut state, "orders", "k", &all, true).is_err());
+    }
 
     fn sealed(bytes: usize) -> Sealed {
         Sealed(vec![1; bytes])
@@ -129,8 +160,13 @@ mod tests {
         put(&mut state, "a", "k", &sealed(1)).expect("new");
         state.now = Time(9);
         put(&mut state, "a", "k", &sealed(2)).expect("changed");
-        let record =
-            SecretRecord { value: sealed(2), version: 2, created_at: Time(5), changed_at: Time(9) };
+        let record = SecretRecord {
+            value: sealed(2),
+            version: 2,
+            created_at: Time(5),
+            changed_at: Time(9),
+            is_internal: false,
+        };
         assert_eq!(state.secrets.get("a"), Some(&record));
         assert_eq!(remove(&mut state, "a"), Ok(vec![]));
         assert_eq!(remove(&mut state, "a"), Err(Rejection::SecretUnknown("a".into())));

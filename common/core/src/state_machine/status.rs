@@ -167,12 +167,12 @@ fn handle_exit(
         }
     }
     let later_restart = state.awaits_restart(&app_id);
-    let stable = state.staged_rollout(&app_id).map(|rollout| rollout.stable);
+    let stable = state.stable_version(&app_id).map(|stable| stable.version);
     let Some(record) = state.apps.get(&app_id) else {
         return instances::remove(state, id, events);
     };
     // An old configuration is relaunched only while its restart step is still pending, or while it
-    // is the stable version of a rollout.
+    // is the stable version.
     let is_stable = stable.is_some_and(|stable| record.same_config(version, stable));
     let outdated = !record.is_current(version) && !later_restart && !is_stable;
     let Some(app) = record.at_version(version).filter(|_| goal == Goal::Running && !outdated)
@@ -210,8 +210,7 @@ fn completes(state: &State, app: &App) -> bool {
     state.supports(level::VOLUMES) && app.policy().runs_to_completion() && is_known
 }
 
-/// Delays the next launch. With `is_stable_version`, only launches of a rollout's stable version
-/// are delayed.
+/// Delays the next launch. With `is_stable_version`, only launches of the stable version are delayed.
 fn delay_launch(
     state: &mut State,
     app_id: &AppId,
@@ -220,7 +219,7 @@ fn delay_launch(
 ) {
     let now = state.now;
     let delay = if is_stable_version {
-        state.rollout_mut(app_id).map(|rollout| &mut rollout.stable_delay)
+        state.stable_delay_mut(app_id)
     } else {
         state.apps.get_mut(app_id).map(|record| &mut record.delay)
     };

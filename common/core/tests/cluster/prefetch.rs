@@ -35,12 +35,13 @@ fn updating_to(mut app: App) -> TestCluster {
 }
 
 #[test]
-fn only_an_update_that_stops_first_and_may_change_the_image_needs_a_prefetch() {
+fn only_an_update_that_may_change_the_image_needs_a_prefetch() {
     for (app, expected) in [
         (version("web:2", false, 0), 1),
         (version("web:1", true, 0), 1),
         (version("docker.io/library/web:1", false, 0), 0),
-        (version("web:2", false, PPM), 0),
+        (version("web:2", false, PPM), 1),
+        (version("web:1", true, PPM), 0),
     ] {
         let state = updating_to(app.clone()).state;
         let needed =

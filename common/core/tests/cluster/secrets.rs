@@ -43,7 +43,7 @@ fn new_cluster() -> TestCluster {
 
 fn put(cluster: &mut TestCluster, name: &str) {
     let (name, key_id) = (name.to_string(), "k".to_string());
-    cluster.must(Command::PutSecret { name, key_id, value: sealed() });
+    cluster.must(Command::PutSecret { name, key_id, value: sealed(), is_internal: false });
 }
 
 fn missing(names: &[&str]) -> Vec<Reason> {

@@ -70,6 +70,8 @@ pub enum PullPolicy {
     /// Only if the cluster does not know the tag.
     Missing,
     Always,
+    /// Always, but only to show available updates. No deployment gets the digest.
+    Check,
 }
 
 /// One item of the response to `POST /v1/bramble/pulls`.

@@ -83,6 +83,9 @@ pub struct UserUpdate {
     /// Roles to grant. The user's roles in other groups stay unchanged.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub grant: BTreeMap<String, Role>,
+    /// Groups in which the user loses their role.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revoke: Vec<String>,
 }
 
 /// Body of `PUT /v1/bramble/whoami`.

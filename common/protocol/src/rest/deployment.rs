@@ -135,6 +135,7 @@ mod tests {
             original: Group::default(),
             target: Group::default(),
             rollouts: <_>::default(),
+            image_waits: <_>::default(),
             rollback_of: None,
         };
         assert_eq!(

@@ -28,7 +28,20 @@ fn is_url(text: &str, schemes: &[&str]) -> bool {
     text.parse::<http::Uri>().is_ok_and(|url| {
         url.scheme_str().is_some_and(|scheme| schemes.contains(&scheme))
             && url.host().is_some_and(|host| !host.is_empty())
+            && url.authority().is_some_and(has_valid_port)
     })
+}
+
+/// The parser accepts any text after the host's colon.
+fn has_valid_port(authority: &http::uri::Authority) -> bool {
+    authority.as_str().ends_with(authority.host())
+        || authority.port_u16().is_some_and(|port| port > 0)
+}
+
+pub fn network_name(text: &str) -> Parsed<Option<String>> {
+    let name = optional(text)?;
+    name.as_deref().map(bramble_core::model::check_network_name).transpose()?;
+    Ok(name)
 }
 
 pub fn text(text: &str) -> Parsed<String> {

@@ -80,7 +80,7 @@ settings! {
         /// Enables `/v2/artifacts`, with a limit of 512 MiB per file and 4 GiB in total.
         ARTIFACT_STORE = "artifact-store", "false", Node, Switch => switch -> bool;
         /// The network name for apps and pods that use `container` networking without naming a network.
-        DEFAULT_NETWORK_NAME = "default-network-name", "", Masters, Value("NAME") => optional -> Option<String>;
+        DEFAULT_NETWORK_NAME = "default-network-name", "", Masters, Value("NAME") => network_name -> Option<String>;
         /// The URL that receives [alerts](../guides/monitoring.md#webhook).
         WEBHOOK = "webhook", "", Masters, Value("URL"), secret => http_url -> Option<String>;
         /// The webhook's [format](../guides/monitoring.md#webhook): `generic`, `ntfy`, `gotify`, `slack`, `discord`,

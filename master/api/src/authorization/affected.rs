@@ -253,7 +253,7 @@ pub(super) fn chosen_code<'a>(state: &'a State, command: &'a Command) -> Vec<&'a
 
 pub(super) fn definition_of<'a>(state: &'a State, change: &'a AppChange) -> Option<&'a App> {
     match change {
-        AppChange::Create(app) | AppChange::Update(app) => Some(app),
+        AppChange::Create(app) | AppChange::Update(app) | AppChange::Edit(app) => Some(app),
         AppChange::Reuse { id, version, .. } => state.definition(id, *version),
         AppChange::Restart(_) | AppChange::Remove(_) => None,
     }

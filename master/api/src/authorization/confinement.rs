@@ -140,9 +140,9 @@ impl Confinement<'_> {
             let new = definition_of(self.state, change);
             let is_stop = match change {
                 AppChange::Remove(_) => continue,
-                AppChange::Update(App { instances, .. }) | AppChange::Reuse { instances, .. } => {
-                    *instances == 0
-                }
+                AppChange::Update(App { instances, .. })
+                | AppChange::Edit(App { instances, .. })
+                | AppChange::Reuse { instances, .. } => *instances == 0,
                 AppChange::Create(_) | AppChange::Restart(_) => false,
             };
             if !(is_stop && current.zip(new).is_some_and(|(old, new)| old.has_config_of(new))) {

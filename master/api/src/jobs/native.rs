@@ -38,7 +38,7 @@ pub(crate) fn list(call: &RequestContext) -> Reply {
 
 pub(crate) fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let name = JobName::new(name);
-    let (offers, now) = (call.api().leader_state.offers.current(), call.api().store.now());
+    let (offers, now) = (call.api().leader_state().offers.current(), call.api().store.now());
     let found = call.api().store.read(|state| details(state, &name, &offers, now));
     let details = found.ok_or(ApiError::JobUnknown(name))?;
     Ok(reply::json(StatusCode::OK, &details))

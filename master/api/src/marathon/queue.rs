@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     let include_offers = call.query.all("embed").any(|value| value == "lastUnusedOffers");
     let now = call.api().store.now();
-    let diagnostics = &call.api().leader_state.diagnostics;
+    let diagnostics = &call.api().leader_state().diagnostics;
     let body = call.api().store.read(|state| {
         let records = state.apps.values();
         rest::queue(records.filter_map(|r| waiting(state, r, diagnostics, now, include_offers)))

@@ -135,7 +135,7 @@ pub(crate) struct LiveAgents {
 impl LiveAgents {
     pub fn of(call: &RequestContext) -> Self {
         let api = call.api();
-        Self { connected: api.streams.connected(), offers: api.leader_state.offers.current() }
+        Self { connected: api.streams.connected(), offers: api.leader_state().offers.current() }
     }
 
     pub fn is_connected(&self, agent: &AgentId) -> bool {

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 /// Responds with where a definition's tasks would be placed, without changing anything.
 pub(crate) fn dry_run(call: &RequestContext, app: &App) -> Reply {
-    let offers = call.api().leader_state.offers.current();
+    let offers = call.api().leader_state().offers.current();
     let lacking = if app.joins_networks() { without_addresses(call) } else { BTreeMap::new() };
     let response = call.api().store.read(|state| {
         view(state, app, excluding(&lacking, offers, |offers| forecast(state, offers, app)))

@@ -12,7 +12,9 @@ use bramble_core::model::{App, AppId, AppRecord, GroupId, State, UpdateOutcome};
 use bramble_core::scaling::is_preemptible;
 use bramble_master::image_updates::{self, new_watch, prepare, resolve_all};
 use bramble_master::propose::ProposeError;
-use bramble_protocol::native::{AppImage, PullRequest, StartedUpdate, UpdateState, UpdateView};
+use bramble_protocol::native::{
+    AppImage, PullPolicy, PullRequest, StartedUpdate, UpdateState, UpdateView,
+};
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use http::StatusCode;
@@ -25,6 +27,9 @@ const FEATURES: &str = "image updates";
 pub(crate) async fn pull(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let request: PullRequest = parse(call, body).await?;
     call.require_level(level::DOCKER_LIFECYCLE, FEATURES)?;
+    if request.policy == PullPolicy::Check {
+        call.require_level(level::KEPT_DIGESTS, "checks for updates")?;
+    }
     if request.images.len() > IMAGES_MAX {
         return Err(ApiError::Argument(format!(
             "images: list at most {IMAGES_MAX} in one request"

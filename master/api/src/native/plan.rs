@@ -36,6 +36,7 @@ pub(crate) async fn plan(call: &RequestContext, body: Body) -> Result<Reply, Api
         PlanRequest::Group(group) => groups::replacement(call, &call.definition(group))?,
     };
     authorization::permit(call, &command)?;
+    let command = call.api().store.read(|state| crate::change::keeping_digests(state, command));
     let (groups, apps) = match &command {
         Command::ChangeGroup { groups, apps, .. } => (&groups[..], &apps[..]),
         Command::ChangeApps { changes, .. } => (&[][..], &changes[..]),

@@ -113,7 +113,7 @@ pub(crate) async fn replace_node(
     let date = api.store.date();
     let data = api.store.read(|state| {
         let on_node = old_id.as_ref().map(|id| {
-            api.leader_state.volumes.read(|reports| what_if::data_on(state, reports, id))
+            api.leader_state().volumes.read(|reports| what_if::data_on(state, reports, id))
         });
         let mut data = on_node.unwrap_or_default();
         data.extend(

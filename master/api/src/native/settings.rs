@@ -111,7 +111,13 @@ pub(crate) async fn patch(
 }
 
 pub(crate) async fn test_notifications(call: &RequestContext) -> Result<Reply, ApiError> {
-    Ok(reply::json(StatusCode::OK, &Notifier(call.api().leader()?).test().await?))
+    let api = call.api();
+    let notifier = Notifier {
+        store: api.store.clone(),
+        vault: api.master()?.vault.clone(),
+        leader_state: api.leader_state.clone(),
+    };
+    Ok(reply::json(StatusCode::OK, &notifier.test().await?))
 }
 
 /// Settings are stored by name. This also accepts an abbreviated ID.

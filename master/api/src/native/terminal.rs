@@ -45,13 +45,15 @@ pub(crate) async fn terminal(
         ..<_>::default()
     };
     let (permit, stream) = begin(call, &exec).await?;
-    Ok(handshake.accept(call, async move |browser| {
-        let _permit = permit;
-        relay_session(browser, stream).await;
+    Ok(handshake.accept(call, move |browser| {
+        Box::pin(async move {
+            let _permit = permit;
+            relay_session(browser, stream).await;
+        })
     }))
 }
 
-async fn relay_session(browser: WebSocket, agent: AgentStream) {
+async fn relay_session(browser: &mut WebSocket, agent: AgentStream) {
     let (to_browser, mut from_browser) = browser.split();
     let AgentStream { mut send, mut receive } = agent;
     {
@@ -71,7 +73,7 @@ async fn relay_session(browser: WebSocket, agent: AgentStream) {
 
 /// Forwards the browser's input to the command until the browser disconnects.
 async fn forward_input(
-    browser: &mut SplitStream<WebSocket>,
+    browser: &mut SplitStream<&mut WebSocket>,
     command: &mut bramble_net::SendStream,
 ) {
     while let Some(Ok(message)) = browser.next().await {
@@ -92,7 +94,7 @@ async fn forward_input(
 /// Forwards the command's output to the browser until the command exits.
 async fn forward_output(
     command: &mut bramble_net::RecvStream,
-    mut browser: SplitSink<WebSocket, Message>,
+    mut browser: SplitSink<&mut WebSocket, Message>,
 ) {
     loop {
         let (message, last) = match read_frame::<ExecOutput>(command).await {

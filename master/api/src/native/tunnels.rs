@@ -49,7 +49,7 @@ pub(crate) async fn check(call: &RequestContext) -> Result<Tunnels, ApiError> {
     if call.api().store.read(|state| !state.supports(level::NETWORKS)) {
         return Ok(status(call));
     }
-    let mut offers = call.api().leader_state.offers.watch();
+    let mut offers = call.api().leader_state().offers.watch();
     change::commit(call, Command::CheckTunnels).await?;
     let settled = async {
         while !observe(call, |cluster| cluster.is_settled()) && offers.changed().await.is_ok() {
@@ -63,7 +63,7 @@ pub(crate) async fn check(call: &RequestContext) -> Result<Tunnels, ApiError> {
 fn observe<T>(call: &RequestContext, read: impl FnOnce(&Observation<'_>) -> T) -> T {
     // The tasks of all groups use up addresses, so the filtered state would not do.
     let api = &call.shared.api;
-    let (offers, now) = (api.leader_state.offers.current(), api.store.now());
+    let (offers, now) = (api.leader_state().offers.current(), api.store.now());
     let mut reports: Reports =
         offers.into_iter().map(|offer| (offer.agent_id, offer.tunnels)).collect();
     api.store.read(|state| {

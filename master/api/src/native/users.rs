@@ -56,7 +56,7 @@ pub(crate) async fn put_user(
 ) -> Result<Reply, ApiError> {
     let name = validate_name(name)?;
     let bytes = body::read(&call.headers, body).await?;
-    let UserUpdate { password, current_password, create, rights: permissions, grant } =
+    let UserUpdate { password, current_password, create, rights: permissions, grant, revoke } =
         read(&bytes, USER_BODY_HINT)?;
     let current_permissions =
         call.api().store.read(|state| Some(state.users.get(name)?.permissions.clone()));
@@ -81,8 +81,11 @@ pub(crate) async fn put_user(
         return Err(ApiError::Argument(text.into()));
     }
     let mut permissions = permissions.map(groups).transpose()?;
-    if !grant.is_empty() {
-        permissions.get_or_insert(current_permissions.unwrap_or_default()).extend(groups(grant)?);
+    if !grant.is_empty() || !revoke.is_empty() {
+        let changed = permissions.get_or_insert(current_permissions.unwrap_or_default());
+        let revoked = groups(revoke.into_iter().map(|group| (group, Role::View)).collect())?;
+        changed.retain(|group, _| !revoked.contains_key(group));
+        changed.extend(groups(grant)?);
     }
     if let Some(permissions) = &permissions {
         call.api().store.read(|state| check_deploy_role(state, permissions))?;
@@ -142,6 +145,13 @@ pub(crate) async fn put_token(
             "days must be between 1 and {DAYS_MAX}. Omit it for a token that never expires"
         );
         return Err(ApiError::Argument(text));
+    }
+    if call
+        .api()
+        .store
+        .read(|state| state.users.get(user).is_some_and(|user| user.tokens.contains_key(name)))
+    {
+        return Err(ApiError::TokenExists { user: user.into(), name: name.into() });
     }
     let created_at = call.api().store.date();
     let expires_at = days.map(|days| Time(created_at.0 + u64::from(days) * DAY_MS));

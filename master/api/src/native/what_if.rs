@@ -42,8 +42,8 @@ pub(crate) async fn losses(
         voters.map(|member| (member.id.clone(), responds(&member.id))).collect();
     let nodes = select(&state, node)?;
     let (offers, holdings) =
-        (api.leader_state.offers.current(), api.leader_state.images.holdings());
-    let (reports, date) = (api.leader_state.volumes.read(Clone::clone), api.store.date());
+        (api.leader_state().offers.current(), api.leader_state().images.holdings());
+    let (reports, date) = (api.leader_state().volumes.read(Clone::clone), api.store.date());
     let predict = move || {
         let _permit = permit;
         let facts = Facts {

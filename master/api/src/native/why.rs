@@ -25,7 +25,7 @@ const SECOND_MS: u64 = 1000;
 const PROGRESS_MAX: usize = 10;
 
 pub(crate) async fn why(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
-    let offers = call.api().leader_state.offers.current();
+    let offers = call.api().leader_state().offers.current();
     let store = &call.api().store;
     let mut lacking = if store.read(|state| is_on_networks(state, id)) {
         without_addresses(call)
@@ -35,7 +35,7 @@ pub(crate) async fn why(call: &RequestContext, id: &AppId) -> Result<Reply, ApiE
     // Only the scheduler knows which frameworks are waiting.
     for (agent_id, reasons) in call
         .api()
-        .leader_state
+        .leader_state()
         .diagnostics
         .refusals(id)
         .map(|refusals| refusals.last)
@@ -55,10 +55,10 @@ pub(crate) async fn why(call: &RequestContext, id: &AppId) -> Result<Reply, ApiE
     let mut response = response.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
     response.alerts = alerts.into_iter().map(Into::into).collect();
     response.outage = response.alerts.first().filter(|_| !call.shared.is_leader()).cloned();
-    if let Some((task_id, message)) = call.api().leader_state.diagnostics.prefetch(id) {
+    if let Some((task_id, message)) = call.api().leader_state().diagnostics.prefetch(id) {
         response.progress.insert(0, (task_id.to_string(), message));
     }
-    response.unread_metric = call.api().leader_state.diagnostics.metric_error(id);
+    response.unread_metric = call.api().leader_state().diagnostics.metric_error(id);
     Ok(reply::json(StatusCode::OK, &response))
 }
 

@@ -199,8 +199,12 @@ impl HttpBody for ForwardedBody {
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         match Pin::new(&mut self.body).poll_frame(cx) {
             Poll::Ready(frame) => Poll::Ready(frame.map(|frame| frame.map_err(axum::Error::new))),
-            // An endless stream must not delay the shutdown of this node.
-            Poll::Pending => self.stopped.as_mut().poll(cx).map(|()| None),
+            // An endless stream must not delay the shutdown of this node. The error tells the client that
+            // the body is incomplete.
+            Poll::Pending => {
+                let aborted = |()| Some(Err(axum::Error::new("this node is shutting down")));
+                self.stopped.as_mut().poll(cx).map(aborted)
+            }
         }
     }
 

@@ -16,10 +16,11 @@ pub(super) async fn splice(
     let downstream = copy_one_way(&mut from_leader, &mut to_client);
     tokio::pin!(upstream, downstream);
     tokio::select! {
-        result = &mut upstream => {
-            result?;
-            downstream.await
-        }
+        // A leader that no longer reads may still have output in transit.
+        sent = &mut upstream => match sent {
+            Ok(()) => downstream.await,
+            Err(error) => tokio::time::timeout(LINGER_TIMEOUT, downstream).await.unwrap_or(Err(error)),
+        },
         result = &mut downstream => {
             result?;
             tokio::time::timeout(LINGER_TIMEOUT, upstream).await.unwrap_or(Ok(()))
@@ -71,6 +72,20 @@ mod tests {
         let mut response = Vec::new();
         client.read_to_end(&mut response).await.unwrap();
         assert_eq!(response, b"done");
+        spliced.await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn output_arrives_although_the_leader_takes_no_more_input() {
+        let (mut client, a) = duplex(16);
+        let (mut leader, b) = duplex(1000);
+        leader.write_all(&[7; 1000]).await.unwrap();
+        drop(leader);
+        client.write_all(b"late").await.unwrap();
+        let spliced = tokio::spawn(splice(a, b));
+        let mut received = Vec::new();
+        client.read_to_end(&mut received).await.unwrap();
+        assert_eq!(received, [7; 1000]);
         spliced.await.unwrap().unwrap();
     }
 

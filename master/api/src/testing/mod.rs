@@ -176,7 +176,10 @@ impl Node {
             node_id: NodeId::new("0a".repeat(32)),
             name: config.hostname.clone(),
             store: store.clone(),
-            leader_state: Arc::default(),
+            leader_state: {
+                let only_term = Arc::<bramble_master::leader::LeaderState>::default();
+                Arc::new(move || only_term.clone())
+            },
             streams: agents.clone(),
             tls: Arc::new(move || tls.clone()),
             masters: masters.clone(),

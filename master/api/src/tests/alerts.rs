@@ -89,9 +89,9 @@ async fn every_kind_reaches_every_output() {
     let node = node_with_app(Setup::default()).await;
     for &kind in AlertKind::ALL {
         let alerts = ["one", "two"].map(|what| subject(kind).alert(kind, what, "fix it"));
-        node.api.leader_state.alerts.clear();
-        node.api.leader_state.alerts.set(kind, alerts.to_vec());
+        node.api.leader_state().alerts.set(kind, alerts.to_vec());
         assert_in_every_output(&node, &alerts[1]).await;
+        node.api.leader_state().alerts.set(kind, Vec::new());
     }
 }
 

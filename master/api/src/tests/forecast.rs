@@ -15,8 +15,8 @@ async fn node() -> Node {
         state::waiting(all, "/big", "2");
     });
     let agent_id = AgentId::new(AGENT);
-    node.api.leader_state.offers.open(&agent_id, 0);
-    node.api.leader_state.offers.put(Offer {
+    node.api.leader_state().offers.open(&agent_id, 0);
+    node.api.leader_state().offers.put(Offer {
         id: "o".into(),
         agent_id,
         hostname: "node1".into(),

@@ -138,8 +138,8 @@ async fn why_and_the_queue_name_a_missing_secret() {
         api_port: None,
         tunnels: <_>::default(),
     };
-    node.api.leader_state.offers.open(&agent_id, 0);
-    node.api.leader_state.offers.put(offer.clone());
+    node.api.leader_state().offers.open(&agent_id, 0);
+    node.api.leader_state().offers.put(offer.clone());
     let why = node.get("/v1/bramble/why/web").await.json();
     let reason = why["outlook"]["agents"][0]["reasons"][0].clone();
     assert_eq!(reason["missing"], "secret 'prod/db' does not exist");
@@ -151,7 +151,7 @@ async fn why_and_the_queue_name_a_missing_secret() {
         per_agent: vec![(agent_id, vec![Reason::SecretMissing { name: "prod/db".into() }])],
     };
     entry.refuse(&unplaced, &[offer], Time(1));
-    node.api.leader_state.diagnostics.pending_apps().insert(AppId::new("/web"), entry);
+    node.api.leader_state().diagnostics.pending_apps().insert(AppId::new("/web"), entry);
     let queue = node.get("/v2/queue?embed=lastUnusedOffers").await.json();
     let reasons = queue["queue"][0]["lastUnusedOffers"][0]["reason"].clone();
     assert_eq!(reasons, json!(["UnfulfilledConstraint"]));

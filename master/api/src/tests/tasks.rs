@@ -188,7 +188,8 @@ async fn the_queue_reports_declined_offers_and_their_resources() {
                 }],
             )],
         };
-        let mut entries = node.api.leader_state.diagnostics.pending_apps();
+        let leader_state = node.api.leader_state();
+        let mut entries = leader_state.diagnostics.pending_apps();
         let entry = entries.entry(AppId::new("/big")).or_default();
         entry.refuse(&unplaced, &[offer()], Time(7000));
     });

@@ -24,8 +24,8 @@ async fn two_agents() -> Node {
 
 fn offer(node: &Node, id: &str, tunnels: TunnelReport) {
     let agent = node.store.read(|state| state.agents[&AgentId::new(id)].clone());
-    node.api.leader_state.offers.open(&agent.id, 0);
-    node.api.leader_state.offers.put(Offer {
+    node.api.leader_state().offers.open(&agent.id, 0);
+    node.api.leader_state().offers.put(Offer {
         id: "o".into(),
         agent_id: agent.id,
         hostname: agent.name,

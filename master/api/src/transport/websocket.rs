@@ -3,9 +3,13 @@
 use super::reply::{self, Reply};
 use crate::call::RequestContext;
 use crate::error::ApiError;
+use crate::limits::LINGER_TIMEOUT;
+use futures_util::future::BoxFuture;
 use http::{HeaderValue, StatusCode, header};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
+use tokio::io::AsyncWriteExt;
+use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
@@ -41,13 +45,9 @@ impl Handshake {
     }
 
     /// Responds to the request, and runs `session` until it returns or the client's access ends.
-    pub(crate) fn accept<F>(
-        self,
-        call: &RequestContext,
-        session: impl FnOnce(WebSocket) -> F + Send + 'static,
-    ) -> Reply
+    pub(crate) fn accept<S>(self, call: &RequestContext, session: S) -> Reply
     where
-        F: Future<Output = ()> + Send,
+        S: for<'a> FnOnce(&'a mut WebSocket) -> BoxFuture<'a, ()> + Send + 'static,
     {
         let (Self { upgrade, accept_key }, access) = (self, call.access.clone());
         tokio::spawn(async move {
@@ -57,10 +57,14 @@ impl Handshake {
             let config = WebSocketConfig::default()
                 .read_buffer_size(READ_BUFFER_BYTES)
                 .max_message_size(Some(MESSAGE_BYTES_MAX));
-            let socket =
+            let mut socket =
                 WebSocket::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config))
                     .await;
-            access.revoked.run_until_cancelled(session(socket)).await;
+            let serving = async {
+                session(&mut socket).await;
+                let _disconnected = timeout(LINGER_TIMEOUT, finish(socket.get_mut())).await;
+            };
+            access.revoked.run_until_cancelled(serving).await;
         });
         let mut response = reply::empty(StatusCode::SWITCHING_PROTOCOLS);
         let headers = response.headers_mut();
@@ -71,4 +75,11 @@ impl Handshake {
         }
         response
     }
+}
+
+/// Ends the output, and waits for the peer's end. Dropping a connection from another node, or one with unread
+/// input, resets it, which discards the output that the peer has not read yet.
+async fn finish(connection: &mut TokioIo<Upgraded>) -> std::io::Result<u64> {
+    connection.shutdown().await?;
+    tokio::io::copy(connection, &mut tokio::io::sink()).await
 }

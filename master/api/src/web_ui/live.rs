@@ -42,14 +42,16 @@ pub(crate) fn live(
     let permit = call.shared.web_ui.sockets.clone().try_acquire_owned();
     let permit = permit.map_err(|_| ApiError::TooManyStreams)?;
     let (key, session_call) = (views::key(call, path), call.clone());
-    Ok(handshake.accept(call, async move |socket| {
-        let _permit = permit;
-        follow(socket, &session_call, &key).await;
+    Ok(handshake.accept(call, move |socket| {
+        Box::pin(async move {
+            let _permit = permit;
+            follow(socket, &session_call, &key).await;
+        })
     }))
 }
 
 /// Returns when the browser disconnects, or when it must reconnect to reach the current leader.
-async fn follow(mut socket: WebSocket, call: &RequestContext, key: &Key) -> Option<()> {
+async fn follow(socket: &mut WebSocket, call: &RequestContext, key: &Key) -> Option<()> {
     let (mut changes, mut usage) =
         (call.shared.api.store.watch(), call.shared.web_ui.usage.subscribe());
     let (mut route, mut heartbeats) =

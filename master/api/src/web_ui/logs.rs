@@ -46,19 +46,21 @@ pub(crate) fn logs(
         let date = store.date();
         Vec::from_iter(batch.iter().flatten().map(|item| render(item, is_project, date))).concat()
     });
-    Ok(handshake.accept(call, async move |mut socket| {
-        loop {
-            let chunk = tokio::select! {
-                _ = socket.next() => None,
-                chunk = chunks.next() => chunk,
-            };
-            let Some(chunk) = chunk else { break };
-            if socket.send(Message::binary(chunk)).await.is_err() {
-                return;
+    Ok(handshake.accept(call, move |socket| {
+        Box::pin(async move {
+            loop {
+                let chunk = tokio::select! {
+                    _ = socket.next() => None,
+                    chunk = chunks.next() => chunk,
+                };
+                let Some(chunk) = chunk else { break };
+                if socket.send(Message::binary(chunk)).await.is_err() {
+                    return;
+                }
             }
-        }
-        // An error means that the browser has already disconnected.
-        let _ = socket.close(None).await;
+            // An error means that the browser has already disconnected.
+            let _ = socket.close(None).await;
+        })
     }))
 }
 

@@ -70,7 +70,7 @@ pub(super) async fn render(call: &RequestContext, key: &Key) -> Page {
         Some((filter, limit)) => native::events::query(call, filter, limit).await,
         None => Vec::new(),
     };
-    let (offers, is_leader) = (call.api().leader_state.offers.current(), shared.is_leader());
+    let (offers, is_leader) = (call.api().leader_state().offers.current(), shared.is_leader());
     let render = |state: &State, unfiltered: &State| {
         let snapshot = ClusterSnapshot {
             state,

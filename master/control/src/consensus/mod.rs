@@ -59,7 +59,7 @@ pub use members::Members;
 pub use network::{
     NoPeers, PeerError, PeerFuture, PeerLink, RaftReply, RaftRequest, SnapshotChunk,
 };
-pub use offline::{Recovery, StateSnapshot, is_log_lost, recover, restore_snapshot};
+pub use offline::{Recovery, StateSnapshot, is_log_lost, recover, replay, restore_snapshot};
 pub use snapshot::{Octets, SnapshotError};
 pub use step_down::StepDownError;
 pub use supervise::Leadership;
@@ -354,13 +354,13 @@ impl Consensus {
         true
     }
 
-    /// Returns an encoded snapshot of the current state.
+    /// Returns the current state for a backup. It shares the definitions of apps with the store.
     ///
     /// # Errors
-    /// The voter was shut down, or encoding failed.
-    pub fn export_snapshot(&self) -> Result<Vec<u8>, ConsensusError> {
+    /// The voter was shut down.
+    pub fn state_snapshot(&self) -> Result<StateSnapshot, ConsensusError> {
         let voter = self.voter().ok_or_else(shut_down)?;
-        voter.state_machine.contents().encode().map_err(ConsensusError::Snapshot)
+        Ok(StateSnapshot(voter.state_machine.contents()))
     }
 
     /// Stops the voter and releases the directory. Queued proposals fail, but the store stays

@@ -13,6 +13,7 @@ use super::error::ConsensusError;
 use super::lock::DirLock;
 use super::log_store::LogStore;
 use super::snapshot::{Contents, Snapshots};
+use super::state_machine::StateMachine;
 use super::stores::{self, LOG_DIR, SNAPSHOTS_DIR, Stores, io_error};
 use super::types::{LogId, Peer, RaftId, StorageError, StoredMembership, Vote, raft_id};
 use super::watermark::Watermark;
@@ -33,16 +34,38 @@ const INDEXES_PER_MS: u64 = 1000;
 /// Number of log entries applied per batch.
 const APPLY_BATCH_SIZE: u64 = 64;
 
-/// The cluster's state from a backup.
-pub struct StateSnapshot(Contents);
+/// The cluster's state as of a log entry, as a backup has it.
+pub struct StateSnapshot(pub(super) Contents);
 
 impl StateSnapshot {
-    /// Decodes the output of [`super::Consensus::export_snapshot`].
+    /// Decodes the output of [`StateSnapshot::encode`].
     ///
     /// # Errors
     /// [`ConsensusError::Snapshot`] if the data is damaged or has a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self, ConsensusError> {
         Contents::decode(bytes).map(Self).map_err(ConsensusError::Snapshot)
+    }
+
+    /// # Errors
+    /// The state cannot be encoded.
+    pub fn encode(&self) -> Result<Vec<u8>, ConsensusError> {
+        self.0.encode().map_err(ConsensusError::Snapshot)
+    }
+
+    /// Writes the snapshot without holding its encoding in memory.
+    ///
+    /// # Errors
+    /// The writer fails.
+    pub fn stream(&self, writer: &mut dyn std::io::Write) -> Result<(), ConsensusError> {
+        self.0.write(writer).map_err(ConsensusError::Snapshot)
+    }
+
+    /// Converts the output of [`StateSnapshot::stream`] to that of [`StateSnapshot::encode`].
+    ///
+    /// # Errors
+    /// The result cannot be encoded.
+    pub fn from_streamed(bytes: Vec<u8>) -> Result<Vec<u8>, ConsensusError> {
+        super::snapshot::envelop(bytes).map_err(ConsensusError::Snapshot)
     }
 
     pub fn state(&self) -> &State {
@@ -128,16 +151,7 @@ pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, 
     }
     let mut log = LogStore::new(disk);
     let failed = |error: StorageError| ConsensusError::Storage(Box::new(error));
-    let last = log.get_log_state().await.map_err(failed)?.last_log_id;
-    let (applied, _) = state_machine.applied_state().await.map_err(failed)?;
-    let mut next = applied.map_or(0, |id| id.index + 1);
-    while next <= last.map_or(0, |id| id.index) {
-        let entries = log.try_get_log_entries(next..next + APPLY_BATCH_SIZE).await;
-        let entries = entries.map_err(failed)?;
-        let Some(batch_end) = entries.last().map(|entry| entry.log_id.index) else { break };
-        state_machine.apply(entries).await.map_err(failed)?;
-        next = batch_end + 1;
-    }
+    apply_log(&mut log, &mut state_machine, u64::MAX).await.map_err(failed)?;
     let Contents { last_applied, membership, state } = state_machine.contents();
     let Some(last_applied) = last_applied.filter(|_| state.cluster.is_some()) else {
         return Err(ConsensusError::Empty { dir: dir.clone() });
@@ -159,6 +173,37 @@ pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, 
     let removed =
         write_single_voter_snapshot(log, &snapshots, state, (id, node), term, clock).await?;
     Ok(Recovery { removed, last_index, last_change })
+}
+
+/// Returns the state that a stopped voter's snapshot and log give as of the entry `index`.
+///
+/// # Errors
+/// The directory is in use or cannot be read.
+pub async fn replay(config: &ConsensusConfig, index: u64) -> Result<StateSnapshot, ConsensusError> {
+    let _lock = DirLock::acquire(&config.dir)?;
+    let Stores { disk, mut state_machine, .. } = stores::open(config, state_machine::apply)?;
+    let applied = apply_log(&mut LogStore::new(disk), &mut state_machine, index).await;
+    applied.map_err(|error| ConsensusError::Storage(Box::new(error)))?;
+    Ok(StateSnapshot(state_machine.contents()))
+}
+
+/// Applies the entries after the snapshot, up to and including `until`.
+async fn apply_log(
+    log: &mut LogStore,
+    state_machine: &mut StateMachine,
+    until: u64,
+) -> Result<(), StorageError> {
+    let last = log.get_log_state().await?.last_log_id.map_or(0, |id| id.index).min(until);
+    let (applied, _) = state_machine.applied_state().await?;
+    let mut next = applied.map_or(0, |id| id.index + 1);
+    while next <= last {
+        let entries =
+            log.try_get_log_entries(next..(next + APPLY_BATCH_SIZE).min(last + 1)).await?;
+        let Some(batch_end) = entries.last().map(|entry| entry.log_id.index) else { break };
+        state_machine.apply(entries).await?;
+        next = batch_end + 1;
+    }
+    Ok(())
 }
 
 /// Writes `state` as a snapshot in which this node is the only voter.

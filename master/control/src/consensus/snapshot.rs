@@ -113,16 +113,23 @@ impl<'de> Visitor<'de> for OctetsVisitor {
 impl Contents {
     /// Encodes the contents as a snapshot file.
     pub fn encode(&self) -> Result<Vec<u8>, SnapshotError> {
-        let contents = codec::to_bytes(self).map_err(SnapshotError::Encode)?;
-        let sha256 = Octets(Sha256::digest(&contents).to_vec());
-        let envelope = Envelope { format: SNAPSHOT_FORMAT, sha256, contents: Octets(contents) };
-        codec::to_bytes(&envelope).map_err(SnapshotError::Encode)
+        let mut contents = Vec::new();
+        self.write(&mut contents)?;
+        envelop(contents)
+    }
+
+    /// Writes the contents without their [envelope](envelop).
+    pub fn write(&self, writer: &mut dyn io::Write) -> Result<(), SnapshotError> {
+        codec::to_writer(writer, self).map_err(SnapshotError::Encode)
     }
 
     /// Decodes a snapshot file.
-    pub fn decode(bytes: &[u8]) -> Result<Self, SnapshotError> {
-        let decode = |source| SnapshotError::Decode { bytes: bytes.len(), source };
-        let envelope: Envelope = codec::from_bytes(bytes).map_err(decode)?;
+    pub fn decode(file: impl AsRef<[u8]>) -> Result<Self, SnapshotError> {
+        let bytes = file.as_ref().len();
+        let decode = |source| SnapshotError::Decode { bytes, source };
+        let envelope: Envelope = codec::from_bytes(file.as_ref()).map_err(decode)?;
+        // An owned file is freed before the state takes its memory.
+        drop(file);
         if envelope.format != SNAPSHOT_FORMAT {
             return Err(SnapshotError::Format(envelope.format));
         }
@@ -144,6 +151,13 @@ impl Contents {
             snapshot_id,
         }
     }
+}
+
+/// Makes a snapshot file of the output of [`Contents::write`].
+pub(super) fn envelop(contents: Vec<u8>) -> Result<Vec<u8>, SnapshotError> {
+    let sha256 = Octets(Sha256::digest(&contents).to_vec());
+    let envelope = Envelope { format: SNAPSHOT_FORMAT, sha256, contents: Octets(contents) };
+    codec::to_bytes(&envelope).map_err(SnapshotError::Encode)
 }
 
 struct RetainedSnapshots {
@@ -303,7 +317,7 @@ impl Snapshots {
 }
 
 fn load(path: &Path) -> Result<Contents, SnapshotError> {
-    Contents::decode(&fs::read(path).map_err(file_error("read", path))?)
+    Contents::decode(fs::read(path).map_err(file_error("read", path))?)
 }
 
 /// Renames an unreadable snapshot, so that the next startup ignores it and an operator can inspect

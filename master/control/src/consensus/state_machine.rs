@@ -69,10 +69,9 @@ impl StateMachine {
     /// A reader that waits for this index must see all of the entry's commands. Rejected and empty
     /// entries also advance the index.
     fn apply_batch(&self, index: u64, batch: Batch) -> Outcomes {
-        let is_kv = |proposal: &Proposal| matches!(*proposal.command, command::Command::Kv(_));
-        let only_keys = !batch.0.is_empty() && batch.0.iter().all(is_kv);
-        let topic = if only_keys { Topic::Keys } else { Topic::All };
-        self.store.write_recorded(topic, |state, changes| {
+        self.store.write_recorded(|state, changes| {
+            // An entry without commands marks a new leader or a new membership.
+            let mut topic = if batch.0.is_empty() { Topic::All } else { Topic::Keys };
             let mut all = Vec::new();
             let mut outcomes = Vec::with_capacity(batch.0.len());
             for proposal in batch.0 {
@@ -80,13 +79,17 @@ impl StateMachine {
                 let entry = command::Entry { index, now, command, requester };
                 changes.record_command(state, &entry.command);
                 let outcome = (self.apply)(state, &entry);
+                // A rejected command wakes no loop, which would then propose it again.
                 if let Ok(events) = &outcome {
                     all.extend_from_slice(events);
+                    if !matches!(*entry.command, command::Command::Kv(_)) {
+                        topic = Topic::All;
+                    }
                 }
                 outcomes.push(outcome);
             }
             state.applied_index = index;
-            (Outcomes(outcomes), all)
+            (Outcomes(outcomes), all, topic)
         })
     }
 }

@@ -1,6 +1,7 @@
 //! Takes the scheduled backup when it is due or requested. A new leader repeats an interrupted one.
 
-use super::{Control, RETRY_MS, sleep_or_never};
+use super::{Control, sleep_or_never};
+use crate::backoff::Backoff;
 use crate::backup::offsite;
 use crate::leader::Leader;
 use bramble_core::command::{BackupChange, Command};
@@ -108,11 +109,12 @@ async fn take_backup(
     drop(activity);
     tracing::info!(complete = volumes.is_some(), error, "scheduled backup finished");
     let finish = BackupChange::Finish { started_at, request: schedule.request, volumes, error };
-    while let Err(error) = leader.commit(Command::ChangeBackups(finish.clone())).await
+    let mut backoff = Backoff::default();
+    while let Err(error) = control.propose.propose(Command::ChangeBackups(finish.clone())).await
         && control.store.read(|state| state.backups.is_some())
     {
         tracing::warn!(%error, "failed to record a backup, will retry");
-        tokio::time::sleep(Duration::from_millis(RETRY_MS)).await;
+        tokio::time::sleep(backoff.after(&error)).await;
     }
     true
 }

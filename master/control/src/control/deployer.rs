@@ -2,7 +2,8 @@
 //! [`bramble_core::lookahead`] anticipates its routine commands.
 
 use super::prefetch::Prefetches;
-use super::{Control, RETRY_MS, sleep_or_never};
+use super::{Control, sleep_or_never};
+use crate::backoff::{Backoff, RETRY_DELAY};
 use crate::debounce::Debounce;
 use crate::propose::ProposeError;
 use crate::random_ids::RandomIds;
@@ -44,10 +45,12 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         rebalancing: Debounce::new(REBALANCE_DELAY_FACTOR, REBALANCE_DELAY_MAX),
         prefetches: Prefetches::default(),
     };
+    let mut backoff = Backoff::default();
     loop {
         changes.mark_unchanged();
         let pass = reconcile(control, grace_ends_at, &mut deployer);
         if pass.commands.is_empty() {
+            backoff.reset();
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = changes.changed() => if changed.is_err() { return },
@@ -56,12 +59,21 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             }
             continue;
         }
-        if let Err(error) = propose_all(control, pass.commands).await {
-            tracing::warn!(%error, "failed to commit deployment changes, will retry");
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = tokio::time::sleep(Duration::from_millis(RETRY_MS)) => {}
-            }
+        let Err(error) = propose_all(control, pass.commands).await else { continue };
+        // An earlier entry has already ended the step, so the next pass is different.
+        let is_overtaken = matches!(
+            error,
+            ProposeError::Rejected(
+                Rejection::StepMismatch { .. } | Rejection::DeploymentUnknown(_)
+            )
+        );
+        if is_overtaken && changes.has_changed().unwrap_or(false) {
+            continue;
+        }
+        tracing::warn!(%error, "failed to commit deployment changes, will retry");
+        tokio::select! {
+            () = stop.cancelled() => return,
+            () = tokio::time::sleep(backoff.after(&error)) => {}
         }
     }
 }
@@ -133,7 +145,7 @@ fn reconcile(
         let checked_at = Instant::now();
         let mut commands = deploy::unreachable_commands(state, now, &|id| unreachable.leases_expired(id, checked_at));
         let mut pulls = prefetches.update(control, state, now);
-        commands.append(&mut pulls.failures);
+        commands.append(&mut pulls.commands);
         for deployment in state.deployments.values() {
             let grace_elapsed = grace_remaining.is_zero();
             let rollback = grace_elapsed.then(|| deploy::roll_back_overdue(deployment, state, now, &mut RandomIds));
@@ -177,8 +189,8 @@ fn reconcile(
             [deploy::next_deadline(state), deploy::next_stuck(state), deploy::next_expiry(state)];
         let deadline = deadlines.into_iter().flatten().min().map(|deadline| {
             // An expired deadline that triggers no action must not make this loop spin.
-            let remaining_ms = if deadline > now { deadline.since_ms(now) } else { RETRY_MS };
-            Duration::from_millis(remaining_ms).max(grace_remaining)
+            let remaining = Duration::from_millis(deadline.since_ms(now));
+            (if deadline > now { remaining } else { RETRY_DELAY }).max(grace_remaining)
         });
         let until_proven = deploy::next_available(state, now).map(|at| at.since_ms(now).max(1));
         let until_proven = until_proven.map(Duration::from_millis);
@@ -202,16 +214,15 @@ async fn propose_all(control: &Control, commands: Vec<Command>) -> Result<(), Pr
         control.propose.propose(command)
     });
     let mut proposals = stream::iter(proposals).buffered(CONCURRENT_PROPOSALS_MAX);
+    let mut outcome = Ok(());
     while let Some(committed) = proposals.next().await {
         match committed {
-            // An earlier entry has already ended the step.
-            Err(ProposeError::Rejected(
-                Rejection::StepMismatch { .. } | Rejection::DeploymentUnknown(_),
-            )) => {}
+            // The commands of other apps do not depend on this one.
+            Err(rejected @ ProposeError::Rejected(_)) => outcome = outcome.and(Err(rejected)),
             committed => drop(committed?),
         }
     }
-    Ok(())
+    outcome
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Starts job runs that are due and stops runs that exceed their time limit, as decided by
 //! `core::jobs`.
 
-use super::{Control, RETRY_MS, sleep_or_never};
+use super::{Control, sleep_or_never};
+use crate::backoff::Backoff;
 use bramble_core::date::EARLIEST_DATE;
 use bramble_core::jobs;
 use std::time::Duration;
@@ -15,6 +16,7 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// Starts and stops runs until `stop` is cancelled.
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut changes = control.store.watch();
+    let mut backoff = Backoff::default();
     loop {
         if stop.is_cancelled() {
             return;
@@ -34,25 +36,24 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         let pause = match pass {
             None => None,
             Some(pass) => {
-                let mut failed = false;
+                let mut retry = None;
                 let had_commands = !pass.commands.is_empty();
                 for command in pass.commands {
                     if let Err(error) = control.propose.propose(command).await {
                         tracing::warn!(%error, "failed to start or stop job runs, will retry");
-                        failed = true;
+                        retry = Some(backoff.after(&error));
                         break;
                     }
                 }
-                if had_commands && !failed {
+                if retry.is_none() {
+                    backoff.reset();
+                }
+                if had_commands && retry.is_none() {
                     // More runs may be due.
                     continue;
                 }
                 let next = pass.next.map(|at| Duration::from_millis(at.since_ms(now).max(1)));
-                Some(if failed {
-                    Duration::from_millis(RETRY_MS)
-                } else {
-                    next.unwrap_or(POLL_INTERVAL_MAX).min(POLL_INTERVAL_MAX)
-                })
+                retry.or(Some(next.unwrap_or(POLL_INTERVAL_MAX).min(POLL_INTERVAL_MAX)))
             }
         };
         tokio::select! {

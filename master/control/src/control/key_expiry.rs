@@ -3,7 +3,8 @@
 //! Clients cannot refresh keys without a leader, and cluster time jumps when a clock is set. Neither time counts,
 //! so in both cases the TTLs first continue from where a leader has last recorded them.
 
-use super::{Control, RETRY_MS, sleep_or_never};
+use super::{Control, sleep_or_never};
+use crate::backoff::Backoff;
 use crate::propose::Propose;
 use crate::store::Store;
 use bramble_core::command::{Command, KvCommand};
@@ -42,6 +43,7 @@ pub async fn count_ttls(store: &Store, propose: &dyn Propose) {
 
 async fn expire_keys(control: &Control) {
     let (store, mut scanned) = (&control.store, Time(0));
+    let mut backoff = Backoff::default();
     loop {
         let (now, instant, next, counts) = store.read(|state| {
             let next = state.kv.next_deadline();
@@ -70,9 +72,10 @@ async fn expire_keys(control: &Control) {
             && let Err(error) = control.propose.propose(Command::Kv(command)).await
         {
             tracing::debug!(%error, "failed to expire keys");
-            tokio::time::sleep(Duration::from_millis(RETRY_MS)).await;
+            tokio::time::sleep(backoff.after(&error)).await;
             continue;
         }
+        backoff.reset();
         *store.keys.checked.lock() = Some((now, instant));
         if command.is_none() {
             let wake = next.map(|at| at.min(scanned.plus_ms(COUNT_INTERVAL_MS)));

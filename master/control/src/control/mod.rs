@@ -59,9 +59,6 @@ impl Control {
     }
 }
 
-/// Milliseconds before a loop retries a failed proposal, so that a full disk does not make it spin.
-const RETRY_MS: u64 = 500;
-
 /// Runs all control loops until `stop` is cancelled.
 pub async fn run(control: Control, stop: CancellationToken) {
     tokio::join!(

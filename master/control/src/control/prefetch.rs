@@ -1,13 +1,15 @@
-//! Pulls the images of an update before the deployer stops the old tasks.
+//! Pulls the images of an update before the deployer begins it.
 //!
-//! Progress is only in the leader's memory. A new leader repeats the requests, and agents that
+//! The state records only that an update waits. A new leader repeats the requests, and agents that
 //! already have the images respond at once.
 
 use super::Control;
+use crate::backoff::RETRY_DELAY;
 use crate::streams::{OpenStream, StreamError};
 use bramble_core::command::Command;
-use bramble_core::deploy::{self, ImagePull};
-use bramble_core::model::{AgentId, AppId, AppRecord, InstanceId, State, TaskId, Time};
+use bramble_core::deploy::{self, ImagePull, NeededPrefetch};
+use bramble_core::level;
+use bramble_core::model::{AgentId, AppId, AppRecord, ImageWait, InstanceId, State, TaskId, Time};
 use bramble_protocol::message::StreamRequest;
 use futures_util::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +21,13 @@ use uuid::Uuid;
 /// Maximum number of apps whose images are pulled at the same time.
 const CONCURRENT_APPS_MAX: usize = 16;
 
-/// The agent that failed to pull an image, and its error.
-type Failure = (AgentId, String);
+#[derive(Clone)]
+enum Failure {
+    /// An agent could not pull an image.
+    Pull(AgentId, String),
+    /// There was no agent to ask, or one did not respond.
+    NoAgent,
+}
 
 #[derive(Default)]
 pub(super) struct Prefetches {
@@ -40,14 +47,15 @@ struct Prefetch {
 pub(super) struct Pending {
     /// The apps whose update must wait.
     apps: BTreeSet<AppId>,
-    /// The commands that record failed pulls.
-    pub failures: Vec<Command>,
+    /// The commands that record waits and failed pulls.
+    pub commands: Vec<Command>,
     /// When the next failed pull is retried.
     pub retry_at: Option<Time>,
 }
 
 impl Pending {
-    /// Returns whether a command of the deployer must wait for an image.
+    /// Returns whether a command of the deployer must wait for an image. This covers the time until the wait
+    /// is recorded.
     pub fn delays(&self, state: &State, command: &Command) -> bool {
         let app_id = match command {
             Command::AddInstances { app_id, .. } => Some(app_id),
@@ -68,11 +76,27 @@ impl Prefetches {
             earlier.values().filter(|prefetch| prefetch.outcome.get().is_none()).count();
         let (mut pending, mut progress) = (Pending::default(), BTreeMap::new());
         let deployments = state.deployments.values();
-        for (record, old_task) in
-            deployments.flat_map(|deployment| deploy::needs_prefetch(deployment, state))
-        {
+        let needed = deployments.flat_map(|deployment| {
+            deploy::needs_prefetch(deployment, state).map(move |needed| (deployment, needed))
+        });
+        for (deployment, NeededPrefetch { record, stable }) in needed {
             let (app_id, version) = (record.app.id.clone(), record.app.version);
-            let prefetch = match earlier.remove(&(app_id.clone(), version)) {
+            let record_wait = |wait| {
+                let (id, app_id) = (deployment.id.clone(), record.app.id.clone());
+                state.supports(level::IMAGE_WAITS).then_some(Command::AwaitImages {
+                    id,
+                    app_id,
+                    wait,
+                })
+            };
+            if deployment.awaits_images(&app_id).is_none() {
+                pending.commands.extend(record_wait(ImageWait::Pulling(stable)));
+            }
+            // A pull that reached no agent starts over.
+            let is_useful = |prefetch: &Prefetch| {
+                !matches!(prefetch.outcome.get(), Some(Err(Failure::NoAgent)))
+            };
+            let prefetch = match earlier.remove(&(app_id.clone(), version)).filter(is_useful) {
                 Some(prefetch) => prefetch,
                 None if record.delay.until <= now && running < CONCURRENT_APPS_MAX => {
                     running += 1;
@@ -86,19 +110,22 @@ impl Prefetches {
                 }
             };
             match prefetch.outcome.get().cloned() {
-                Some(Ok(())) => {}
-                Some(Err((agent_id, message))) => {
+                Some(Ok(())) => pending.commands.extend(record_wait(ImageWait::Done)),
+                Some(Err(Failure::Pull(agent_id, message))) => {
                     tracing::warn!(%app_id, %agent_id, "the update waits for its image: {message}");
                     let task_id = new_task_id(&app_id);
                     pending.apps.insert(app_id.clone());
                     let failure =
                         Command::FailPrefetch { app_id, version, task_id, agent_id, message };
-                    pending.failures.push(failure);
+                    pending.commands.push(failure);
                     continue;
                 }
-                None => {
-                    progress
-                        .insert(app_id.clone(), (old_task.id.clone(), prefetch.progress.clone()));
+                None | Some(Err(Failure::NoAgent)) => {
+                    let old_task =
+                        state.instances_of(&app_id).find_map(|instance| instance.task.as_ref());
+                    progress.extend(old_task.map(|task| {
+                        (app_id.clone(), (task.id.clone(), prefetch.progress.clone()))
+                    }));
                     pending.apps.insert(app_id.clone());
                 }
             }
@@ -136,8 +163,16 @@ impl Prefetches {
         let task = tokio::spawn(async move {
             let pulls: Vec<_> =
                 agents.iter().map(|agent| pull(&*streams, agent, &requests)).collect();
-            let failure = try_join_all(pulls).await.err().filter(|_| !may_lack_credentials);
-            result.get_or_init(|| failure.map_or(Ok(()), Err));
+            let outcome = match try_join_all(pulls).await {
+                Ok(pulled) if !pulled.is_empty() => Ok(()),
+                Err(Failure::Pull(..)) if may_lack_credentials => Ok(()),
+                Err(failure @ Failure::Pull(..)) => Err(failure),
+                Ok(_) | Err(Failure::NoAgent) => {
+                    tokio::time::sleep(RETRY_DELAY).await;
+                    Err(Failure::NoAgent)
+                }
+            };
+            result.get_or_init(|| outcome);
             finished.notify_one();
         });
         Prefetch { progress, outcome, _task: AbortOnDropHandle::new(task) }
@@ -152,9 +187,20 @@ async fn pull(
     for request in requests {
         match streams.open(agent_id, request.clone()).await {
             Ok(_) => {}
-            Err(StreamError::NotFound(reason)) => return Err((agent_id.clone(), reason)),
-            // The agent is disconnected or has an older version. Its task pulls the image.
-            Err(error) => tracing::info!(%agent_id, %error, "updating without a prefetch"),
+            Err(StreamError::NotFound(reason)) => {
+                return Err(Failure::Pull(agent_id.clone(), reason));
+            }
+            // The agent refuses the request, as a restricted one does. Its task pulls the image.
+            Err(StreamError::Failed(reason)) => {
+                tracing::info!(%agent_id, reason, "updating without a prefetch")
+            }
+            Err(
+                StreamError::AgentNotConnected(_)
+                | StreamError::NoResponse { .. }
+                | StreamError::ConnectionLost,
+            ) => {
+                return Err(Failure::NoAgent);
+            }
         }
     }
     Ok(())

@@ -2,7 +2,8 @@
 //! frameworks.
 
 use super::offer_cache::OfferCache;
-use super::{Control, RETRY_MS, sleep_or_never};
+use super::{Control, sleep_or_never};
+use crate::backoff::Backoff;
 use crate::debounce::Debounce;
 use crate::leader::offers::Pending;
 use crate::store::Subscription;
@@ -20,9 +21,9 @@ use tokio_util::sync::CancellationToken;
 /// event, such as a port that another process closes.
 const POLL_INTERVAL_MS: u64 = 5_000;
 
-/// Milliseconds before the scheduler retries a rejected placement. By then the agent's offer or the
-/// state is up to date.
-const REJECTED_RETRY_MS: u64 = 50;
+/// The first delay before the scheduler retries a rejected placement. By then the agent's offer or the state is
+/// usually up to date.
+const REJECTED_RETRY: Duration = Duration::from_millis(50);
 
 /// Allocating to frameworks examines the whole cluster. It is delayed by this multiple of the time
 /// that it takes, up to a limit, so that it does not hold up the placement of apps.
@@ -47,12 +48,15 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         allocation: Debounce::new(ALLOCATION_DELAY_FACTOR, ALLOCATION_DELAY_MAX),
         round: 0,
     };
+    let mut backoff = Backoff::default();
     loop {
         changes.mark_unchanged();
         offers.mark_unchanged();
         frameworks.mark_unchanged();
         let pass = schedule(control, &mut scheduler);
-        if let Some(pause) = assign(control, pass.placement.decisions, &pass.needs).await {
+        if let Some(pause) =
+            assign(control, pass.placement.decisions, &pass.needs, &mut backoff).await
+        {
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = tokio::time::sleep(pause) => {}
@@ -129,19 +133,23 @@ async fn assign(
     control: &Control,
     decisions: Vec<InstancePlacement>,
     requirements: &BTreeMap<InstanceId, Resources>,
+    backoff: &mut Backoff,
 ) -> Option<Duration> {
     if decisions.is_empty() {
+        backoff.reset();
         return None;
     }
-    let retry = Some(Duration::from_millis(RETRY_MS));
     match control.propose.propose(Command::Assign { assignments: decisions.clone() }).await {
         Ok(committed) => {
-            let mut rejected = false;
+            let mut rejected = 0;
             for event in &committed.events {
                 if let Event::AssignmentRefused { instance_id, reason, .. } = event {
                     tracing::debug!(%instance_id, ?reason, "stale placement rejected");
-                    rejected = true;
+                    rejected += 1;
                 }
+            }
+            if rejected < decisions.len() {
+                backoff.reset();
             }
             for placed in decisions {
                 let resources = requirements.get(&placed.instance_id).copied().unwrap_or_default();
@@ -149,11 +157,11 @@ async fn assign(
                 let pending = Pending { index: committed.index, resources, ports, devices };
                 control.leader_state.offers.record_placement(&placed.agent_id, pending);
             }
-            rejected.then_some(Duration::from_millis(REJECTED_RETRY_MS))
+            (rejected > 0).then(|| backoff.next(REJECTED_RETRY))
         }
         Err(error) => {
             tracing::warn!(%error, "failed to commit placements, will retry");
-            retry
+            Some(backoff.after(&error))
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The volume loop: advances operations, places replicas, and fails volumes over.
 
 use super::deployer::UnreachableSince;
-use super::{Control, RETRY_MS, sleep_or_never};
+use super::{Control, sleep_or_never};
+use crate::backoff::Backoff;
 use crate::leader::volume_reports::VolumeReportBook;
 use bramble_core::autopilot::RaftRole;
 use bramble_core::command::Command;
@@ -86,6 +87,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut unreachable = UnreachableSince::default();
     let mut failing = FailingSince::default();
     let mut backlog = Backlog::default();
+    let mut backoff = Backoff::default();
     loop {
         changes.mark_unchanged();
         reports.mark_unchanged();
@@ -123,13 +125,16 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             });
             (commands, pauses.min())
         });
+        if commands.is_empty() {
+            backoff.reset();
+        }
         for command in commands {
             tracing::info!(?command, "changing a volume");
             if let Err(error) = control.propose.propose(command).await {
                 tracing::warn!(%error, "failed to change a volume, will retry");
-                pause = Some(Duration::from_millis(RETRY_MS));
-                // A rejected command also counts as a change, which must not start the next pass.
-                sleep_or_never(pause).await;
+                // Reports keep arriving, and must not start the next pass.
+                stop.run_until_cancelled(tokio::time::sleep(backoff.after(&error))).await;
+                pause = Some(Duration::ZERO);
                 break;
             }
         }

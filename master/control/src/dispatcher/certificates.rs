@@ -16,10 +16,14 @@ use bramble_protocol::{
 use rustls::pki_types::pem;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
 
 /// Age in days at which a certificate is renewed: half of its validity period.
 const RENEW_AFTER_DAYS: u64 = 400;
+/// Each attempt to create the CA may write to the log.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The source of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,6 +90,8 @@ struct CertificateCache {
     /// The inputs from which the current certificates were built.
     sources: Option<Sources>,
     current: Arc<CertificateSet>,
+    /// When the missing certificates are issued again, although their inputs are the same.
+    retry_at: Option<Instant>,
     /// Certificates issued by the cluster's HTTPS CA, each with the version of the CA's secret.
     issued: BTreeMap<Subject, Issued>,
 }
@@ -169,11 +175,9 @@ impl Certificates {
         self.current.subscribe()
     }
 
-    /// Forgets the hosts, which are out of date by the time this master is the leader again.
-    pub async fn reset(&self) {
-        let mut cache = self.cache.lock().await;
-        cache.sources = None;
-        self.current.send_replace(Arc::default());
+    /// Returns when certificates that could not be issued are due again.
+    pub(super) async fn retry_at(&self) -> Option<Instant> {
+        self.cache.lock().await.retry_at
     }
 
     /// Returns the certificates for all hosts in a service table.
@@ -187,7 +191,8 @@ impl Certificates {
         let date = store.date();
         let acme_hosts = &store.read(|state| store.settings(state).acme_hosts());
         let sources = store.read(|state| Sources::of(table, acme_hosts, state, date));
-        if cache.sources.as_ref() == Some(&sources) {
+        let is_due = cache.retry_at.is_some_and(|at| at <= Instant::now());
+        if cache.sources.as_ref() == Some(&sources) && !is_due {
             return cache.current.clone();
         }
         let mut resolved = BTreeMap::new();
@@ -243,8 +248,8 @@ impl Certificates {
             by_node,
             of_restricted,
         });
-        // Missing certificates are retried at the next state change.
-        cache.sources = is_complete.then_some(sources);
+        cache.sources = Some(sources);
+        cache.retry_at = (!is_complete).then(|| Instant::now() + RETRY_DELAY);
         self.current.send_replace(resolved.into());
         cache.current.clone()
     }

@@ -100,6 +100,7 @@ impl Relay<'_> {
             PeerRequest::Image { .. }
             | PeerRequest::Node(_)
             | PeerRequest::Volume(_)
+            | PeerRequest::VolumeHash(_)
             | PeerRequest::NewLeader => Vec::new(),
         }
     }

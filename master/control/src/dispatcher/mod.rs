@@ -23,6 +23,7 @@ mod session;
 #[cfg(feature = "simulation")]
 mod simulated;
 mod table_sender;
+mod terms;
 mod updates;
 mod volumes;
 
@@ -52,6 +53,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+pub use terms::Terms;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, Semaphore, watch};
@@ -98,7 +100,7 @@ pub enum DispatchError {
     Propose(#[from] ProposeError),
 }
 
-/// Manages the sessions of all agents.
+/// Manages the sessions of all agents for one [term](Terms).
 pub struct Dispatcher {
     store: Arc<Store>,
     propose: Arc<dyn Propose>,
@@ -108,7 +110,7 @@ pub struct Dispatcher {
     services: ServiceFeed,
     certificates: Certificates,
     gateways: Gateways,
-    /// `None` while this master is not the leader.
+    /// `None` until the leader's loops have started.
     facts: watch::Sender<Option<Arc<ClusterFacts>>>,
     table_turns: Semaphore,
     registrations: Semaphore,
@@ -129,6 +131,8 @@ pub struct Dispatcher {
     /// Agents that closed their last session intentionally.
     left: Mutex<BTreeSet<AgentId>>,
     next_session: AtomicU64,
+    /// Cancelled when the term ends.
+    ended: CancellationToken,
     /// Incremented whenever a session starts or ends, to notify the loops.
     changed: watch::Sender<u64>,
 }
@@ -184,6 +188,7 @@ impl Dispatcher {
             sessions,
             left: Mutex::default(),
             next_session,
+            ended: CancellationToken::new(),
             changed: watch::Sender::new(0),
         }
     }
@@ -226,8 +231,6 @@ impl Dispatcher {
         });
         self.clone().monitor(stop).await;
         loops.join_all().await;
-        self.facts.send_replace(None);
-        self.services.clear();
     }
 
     /// Makes all gateways serve this ACME challenge response. Returns once they do, or after a
@@ -276,9 +279,7 @@ impl Dispatcher {
     /// Ends every session after this master has lost leadership, so that agents reconnect to the
     /// new leader. Log, exec and image streams on their connections run to completion.
     pub fn close_all_sessions(&self) {
-        for session in self.sessions().values() {
-            session.dismissed.cancel();
-        }
+        self.ended.cancel();
     }
 
     fn current_ca(&self) -> Option<Vec<u8>> {
@@ -435,7 +436,7 @@ impl Dispatcher {
         wake: Arc<Notify>,
     ) -> (u64, CancellationToken) {
         let number = self.next_session.fetch_add(1, Ordering::Relaxed);
-        let dismissed = CancellationToken::new();
+        let dismissed = self.ended.child_token();
         let session = Session { number, link: link.clone(), dismissed: dismissed.clone(), wake };
         self.left().remove(agent_id);
         let older = self.sessions().insert(agent_id.clone(), session);

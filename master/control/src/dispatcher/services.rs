@@ -31,7 +31,7 @@ const UPDATES_MAX: usize = 8;
 /// How long a draining task waits for gateways to stop routing to it.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The latest data for gateways. It is empty while this master is not the leader.
+/// The latest data for gateways.
 #[derive(Default)]
 pub(super) struct ServiceFeed {
     pub table: watch::Sender<Option<Arc<PublishedTable>>>,
@@ -157,12 +157,6 @@ impl ServiceFeed {
         let latest = self.table.borrow().as_ref()?.current.clone();
         (latest.table.proof.as_ref() == Some(challenge)).then_some(latest.number)
     }
-
-    pub fn clear(&self) {
-        self.table.send_replace(None);
-        self.certificates.send_replace(None);
-        self.routing.send_replace(Routing::default());
-    }
 }
 
 /// The latest table, and the data from which the next one is built.
@@ -256,7 +250,9 @@ impl Dispatcher {
             }
             let due = tables.builder.next_change().into_iter().chain(tables.check_ends).min();
             let due_in = due.map(|at| Duration::from_millis(at.since_ms(self.store.now())));
+            let retry_at = self.certificates.retry_at().await;
             tokio::select! {
+                () = sleep_until(retry_at.unwrap_or(started)), if has_gateways && retry_at.is_some() => {}
                 Ok(()) = changes.changed() => {}
                 Ok(()) = challenge.changed() => {}
                 Ok(()) = addresses.changed() => has_new_addresses = true,

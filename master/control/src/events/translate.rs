@@ -380,8 +380,10 @@ fn request_event(
     let Requester { client_ip, uri, .. } = requester.clone();
     Some(match change {
         AppChange::Create(app) if app.pod.is_some() => EventBody::PodCreated { client_ip, uri },
-        AppChange::Update(app) if app.pod.is_some() => EventBody::PodUpdated { client_ip, uri },
-        AppChange::Create(app) | AppChange::Update(app) => {
+        AppChange::Update(app) | AppChange::Edit(app) if app.pod.is_some() => {
+            EventBody::PodUpdated { client_ip, uri }
+        }
+        AppChange::Create(app) | AppChange::Update(app) | AppChange::Edit(app) => {
             // Report the stored definition, with version and service ports. A no-op change stores
             // nothing.
             let stored = deployment.target.apps.get(&app.id);

@@ -3,7 +3,7 @@
 use super::delivery::LEADER_CHANGE_GRACE_MS;
 use super::launch::Launcher;
 use super::{Frameworks, Outbox, Scheduler, Sessions};
-use crate::leader::LeaderState;
+use crate::leader::LeaderStateSource;
 use crate::propose::{Propose, ProposeError};
 use crate::store::Store;
 use bramble_core::command::{Command, FrameworkChange, FrameworkRejection, Rejection, TaskLaunch};
@@ -40,7 +40,7 @@ pub struct Calls {
     pub frameworks: Arc<Frameworks>,
     pub store: Arc<Store>,
     pub propose: Arc<dyn Propose>,
-    pub leader_state: Arc<LeaderState>,
+    pub leader_state: LeaderStateSource,
 }
 
 impl Calls {
@@ -258,7 +258,7 @@ impl Calls {
             }
         };
         // The tasks cannot be checked, but they are not invalid: the scheduler should try another offer.
-        let Some(agent) = self.leader_state.offers.of(&pool.offer.agent_id) else {
+        let Some(agent) = (self.leader_state)().offers.of(&pool.offer.agent_id) else {
             let message = format!("Agent {} is disconnected", pool.offer.agent_id);
             self.frameworks.update(|sessions| sessions.allocator.settle(pool, &[], 0, now));
             self.drop_tasks(id, outbox, tasks.iter().map(|task| &task.0), &message);

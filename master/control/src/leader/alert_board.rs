@@ -16,9 +16,4 @@ impl AlertBoard {
     pub fn current(&self) -> Vec<Alert> {
         self.0.lock().values().flatten().cloned().collect()
     }
-
-    /// Removes all alerts, when the loops have stopped.
-    pub fn clear(&self) {
-        self.0.lock().clear();
-    }
 }

@@ -13,9 +13,14 @@ pub mod volume_reports;
 pub use access::{Directory, DirectorySource, Leader, LeaderError};
 
 use bramble_core::model::AgentId;
+use std::sync::Arc;
+use tokio::sync::watch;
 
-/// The state that is not replicated. A new leader rebuilds it from the agents' reports, and it is empty on all
-/// other nodes.
+/// Returns the state of the current term. Callers must not keep it beyond their request.
+pub type LeaderStateSource = Arc<dyn Fn() -> Arc<LeaderState> + Send + Sync>;
+
+/// The state that is not replicated. Each term starts with a new one, which the leader fills from the agents'
+/// reports.
 #[derive(Default)]
 pub struct LeaderState {
     pub offers: offers::OfferBook,
@@ -26,6 +31,8 @@ pub struct LeaderState {
     pub pauses: backup_activity::Pauses,
     pub diagnostics: diagnostics::LoopDiagnostics,
     pub alerts: alert_board::AlertBoard,
+    /// Why the history of ACME orders cannot be stored. No order starts until it can.
+    pub acme_storage_error: watch::Sender<Option<String>>,
 }
 
 impl LeaderState {

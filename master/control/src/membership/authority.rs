@@ -3,6 +3,7 @@
 //! Both are in the replicated state, encrypted with the data key. The bootstrap node copies them
 //! there from its disk when it first becomes the leader; after that, its files are only a copy.
 
+use crate::backoff::Backoff;
 use crate::membership::bootstrap::BootstrapKeys;
 use crate::peers::KeyHolders;
 use crate::propose::{Propose, ProposeError};
@@ -100,6 +101,7 @@ impl Authority {
     /// when that is due.
     pub async fn maintain_keys(&self, stop: CancellationToken) {
         let mut changes = self.store.watch();
+        let mut backoff = Backoff::default();
         loop {
             changes.mark_unchanged();
             let succeeded = tokio::select! {
@@ -108,9 +110,10 @@ impl Authority {
             };
             let retry = async {
                 if succeeded {
+                    backoff.reset();
                     std::future::pending().await
                 } else {
-                    tokio::time::sleep(RETRY_DELAY).await
+                    tokio::time::sleep(backoff.next(RETRY_DELAY)).await
                 }
             };
             tokio::select! {

@@ -9,13 +9,16 @@ pub use http::DeliveryError;
 pub use tracker::{AlertTracker, delay};
 
 use crate::journal::Journal;
-use crate::leader::Leader;
+use crate::leader::LeaderStateSource;
+use crate::store::Store;
+use crate::vault::Vault;
 use bramble_core::alerts::{Alert, AlertKind, AlertSubject};
 use bramble_core::model::AppId;
 use bramble_protocol::native::AlertView;
 use bramble_protocol::settings::{HEARTBEAT_URL, Setting, WEBHOOK, WEBHOOK_FORMAT, WebhookFormat};
 use format::Notice;
 use outbox::Outbox;
+use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
@@ -47,7 +50,12 @@ struct Webhook {
     format: WebhookFormat,
 }
 
-pub struct Notifier(pub Leader);
+#[derive(Clone)]
+pub struct Notifier {
+    pub store: Arc<Store>,
+    pub vault: Arc<Vault>,
+    pub leader_state: LeaderStateSource,
+}
 
 impl Notifier {
     /// Runs on every master. `alerts` returns `None` on a follower. A new leader, URL or format delivers the
@@ -60,8 +68,7 @@ impl Notifier {
         let (mut tracker, mut outbox) = (AlertTracker::default(), Outbox::default());
         let mut webhook = self.webhook();
         let scope_of = |name: &str| {
-            self.0
-                .store
+            self.store
                 .read(|state| state.volume_named(name).map(|(_, volume)| AppId::new(&volume.scope)))
         };
         loop {
@@ -77,7 +84,7 @@ impl Notifier {
             }
             match webhook.as_ref().zip(changes) {
                 Some((webhook, changes)) => outbox.deliver(self, webhook, changes).await,
-                None => self.0.leader_state.alerts.set(AlertKind::WebhookFailed, Vec::new()),
+                None => (self.leader_state)().alerts.set(AlertKind::WebhookFailed, Vec::new()),
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -138,7 +145,7 @@ impl Notifier {
         alerts: &[AlertView],
         have_ended: bool,
     ) -> (usize, Result<(), DeliveryError>) {
-        let store = &self.0.store;
+        let store = &self.store;
         let cluster = store.read(|state| state.cluster.as_ref().map(|record| record.id.clone()));
         let notice = Notice { cluster, alerts, ended_at: have_ended.then(|| store.date()) };
         let (count, result) =
@@ -169,11 +176,11 @@ impl Notifier {
             .as_ref()
             .err()
             .map(|error| AlertSubject::Cluster.alert(kind, format!("{what}: {error}"), remedy));
-        self.0.leader_state.alerts.set(kind, Vec::from_iter(alert));
+        (self.leader_state)().alerts.set(kind, Vec::from_iter(alert));
     }
 
     fn webhook(&self) -> Option<Webhook> {
-        let store = &self.0.store;
+        let store = &self.store;
         let format = store.read(|state| {
             let settings = store.settings(state);
             // The cluster's format belongs to the cluster's URL.
@@ -184,7 +191,7 @@ impl Notifier {
     }
 
     fn url(&self, setting: Setting<Option<String>>) -> Option<String> {
-        let Leader { store, vault, .. } = &self.0;
+        let Self { store, vault, .. } = self;
         store.read(|state| {
             let settings = store.settings(state);
             if settings.is_own(&setting) {

@@ -44,7 +44,7 @@ pub fn log_viewer(
                 }
                 label.check { (t.logs_since()) input #log-since type="datetime-local"; }
                 label.check { (t.logs_until()) input #log-until type="datetime-local"; }
-                button #log-download .button type="button" { (icon("download")) (t.download()) }
+                button #log-download .button type="button" data-failure=(t.download_interrupted()) { (icon("download")) (t.download()) }
             }
             ol.log tabindex="0" aria-label=(t.log_lines()) data-empty=(t.no_output()) data-keep {}
         } },

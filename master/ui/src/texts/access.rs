@@ -10,6 +10,7 @@ texts! {
     code_hint: "Enter the password or code that you chose when you flashed the node. Otherwise, a node image shows a code on its screen and in status.txt on its SD card. On other nodes, create the first user as root: bramble user create NAME admin", "노드를 플래시할 때 정한 비밀번호나 코드를 입력하세요. 없다면 이미지로 시작한 노드는 화면과 카드의 status.txt에 표시합니다. 그 밖의 노드에서는 root로 첫 사용자를 추가하세요: bramble user create NAME admin", "请输入烧录节点时设置的密码或验证码。否则，由镜像启动的节点会在屏幕上和存储卡的 status.txt 中显示它。在其他节点上，请以 root 添加第一个用户：bramble user create NAME admin", "書き込み時に設定したパスワードまたはコードを入力します。設定していない場合、イメージから起動したノードは、画面とカードの status.txt に表示します。それ以外では、root で最初のユーザーを追加します: bramble user create NAME admin";
     code_label: "Setup code", "코드", "验证码", "コード";
     confirm_delete_user: "The user's tokens and sessions end. Their apps keep running.", "사용자의 토큰과 세션이 종료됩니다. 앱은 계속 실행됩니다.", "该用户的令牌和会话将失效，其应用继续运行。", "ユーザーのトークンとセッションは無効になります。アプリは実行を続けます。";
+    confirm_remove_role: "The user keeps their roles in other groups.", "다른 그룹의 역할은 유지됩니다.", "该用户在其他组中的角色保持不变。", "他のグループでのロールは維持されます。";
     confirm_revoke: "Requests with this token are rejected from now on.", "이제부터 이 토큰을 사용한 요청은 거부됩니다.", "此后使用该令牌的请求将被拒绝。", "以後、このトークンによるリクエストは拒否されます。";
     create_token: "Create token", "토큰 만들기", "创建令牌", "トークンを作成";
     create_user: "Create user", "사용자 만들기", "创建用户", "ユーザーを作成";
@@ -33,6 +34,7 @@ texts! {
     passphrase: "Passphrase", "암호 구문", "口令", "パスフレーズ";
     password: "Password", "비밀번호", "密码", "パスワード";
     permissions: "Permissions", "권한", "权限", "権限";
+    remove_role(group): "Remove role in {group}", "{group}의 역할 제거", "移除在 {group} 中的角色", "{group} のロールを削除";
     reset_password: "Reset password", "비밀번호 재설정", "重置密码", "パスワードをリセット";
     revoke: "Revoke", "취소", "撤销", "失効";
     revoke_derived(name): "Revoke {name} and tokens created with it", "{name} 및 파생 토큰 취소", "撤销 {name} 及其创建的令牌", "{name} と派生トークンを失効";

@@ -19,6 +19,7 @@ texts! {
     done: "Done.", "완료되었습니다.", "已完成。", "完了しました。";
     down: "Down", "중단", "不可用", "ダウン";
     download: "Download", "내려받기", "下载", "ダウンロード";
+    download_interrupted: "The connection was lost, so nothing was saved. Try again.", "연결이 끊어져 아무것도 저장되지 않았습니다. 다시 시도하세요.", "连接已断开，未保存任何内容。请重试。", "接続が切れたため、何も保存されていません。もう一度お試しください。";
     events: "Events", "이벤트", "事件", "イベント";
     exit_stopped: "Stopped", "중지됨", "已停止", "停止";
     failed: "Failed", "실패", "失败", "失敗";

@@ -5,7 +5,7 @@ use crate::context::{Context, Request, View};
 use crate::format;
 use bramble_core::level;
 use bramble_core::model::Role;
-use bramble_protocol::native::ImageView;
+use bramble_protocol::native::{ImageView, PullPolicy};
 use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::json;
@@ -59,16 +59,17 @@ fn updates(context: &Context<'_>) -> Markup {
         .filter(|name| !state.image_names.contains_key(name))
         .collect();
     let check = Action::new(t.check_updates(), op::ResolveImages::new())
-        .body(&json!({"images": tags, "policy": "always"}));
+        .body(&json!({"images": tags, "policy": PullPolicy::Check}));
     let mut table = Table::new(&[t.app(), t.image(), ""]);
-    for app in apps().filter(|app| state.updated_app(app).is_some()) {
+    for app in apps().filter(|app| state.has_newer_image(app)) {
         let consequence = if app.may_migrate_data() {
             t.confirm_update_with_data()
         } else {
             t.confirm_update_image()
         };
-        let update = Action::new(t.update_image(), op::UpdateAppImages::new(app.id.as_str()))
-            .confirm(app.id.as_str(), consequence);
+        let update =
+            Action::new(t.update_image(), op::UpdateAppImages::new(app.id.as_str()).pull(true))
+                .confirm(app.id.as_str(), consequence);
         table.row(
             app.id.as_str(),
             [

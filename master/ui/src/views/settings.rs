@@ -6,7 +6,7 @@ use crate::components::{
 };
 use crate::context::{Context, View};
 use crate::links;
-use bramble_core::model::{Role, User};
+use bramble_core::model::{GroupId, Role, User};
 use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::{Value, json};
@@ -157,8 +157,15 @@ fn user_row(context: &Context<'_>, name: &str, user: &User) -> [Markup; 4] {
         Role::Operate => t.role_operate(),
         Role::Admin => t.role_admin(),
     };
+    // The dialog starts with a role that the user has, so that submitting it unchanged grants nothing.
+    let (group, current) = user.permissions.iter().next().unzip();
+    let role_values = json!({"name": name, "group": group.map_or("", GroupId::as_str), "role": current.unwrap_or(&Role::View)});
     let items = html! {
-        (opener("role", "", t.set_role(), &values))
+        (opener("role", "", t.set_role(), &role_values))
+        @for group in user.permissions.keys() {
+            (Action::new(&t.remove_role(group), op::PutUser::new(name)).body(&json!({"revoke": [group]}))
+                .confirm(name, t.confirm_remove_role()).destructive().item())
+        }
         (opener("reset", "", t.reset_password(), &values))
         @for token in user.tokens.keys() {
             (revoke(context, (name, token), &t.revoke_token(token), |derived| op::RevokeToken::new(name, token).derived(derived).into()))

@@ -150,6 +150,7 @@ impl Sample {
             original: group.clone(),
             target: group,
             rollouts: [(app_id, rollout)].into(),
+            image_waits: <_>::default(),
             rollback_of: None,
         };
         self.state.deployments.insert(deployment.id.clone(), deployment.into());

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// How often the disks are compared with the leader's view.
 const COMPARISON_INTERVAL: Duration = Duration::from_millis(500);
-/// For how long they may disagree in an undisturbed cluster. A replica is stale after three seconds.
+/// For how long they may disagree in an undisturbed cluster. A replica that fails is stale after three seconds.
 const GRACE: Duration = Duration::from_secs(7);
 
 type Check = fn(&World, &Storage) -> Option<String>;
@@ -211,7 +211,7 @@ impl Invariant for Agreement {
         let is_undisturbed = storage.ledger().disturbed_until <= world.now;
         let Some(leader) = world.leader().filter(|_| is_undisturbed) else { return Ok(()) };
         let current: Vec<String> = leader.store.read(|state| {
-            leader.leader_state.volumes.read(|reports| {
+            leader.leader_state().volumes.read(|reports| {
                 let facts = VolumeFacts { state, reports, voters: MASTERS, now: state.now };
                 let known = state.volumes.iter().map(|(id, volume)| Known {
                     world,

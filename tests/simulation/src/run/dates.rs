@@ -63,6 +63,6 @@ fn has_date(world: &World, offsets_ms: [i64; MASTERS], right_ms: i64) -> bool {
 }
 
 fn clock_alerts(world: &World) -> Option<usize> {
-    let alerts = world.leader()?.leader_state.alerts.current();
+    let alerts = world.leader()?.leader_state().alerts.current();
     Some(alerts.iter().filter(|alert| alert.kind == AlertKind::Clock).count())
 }

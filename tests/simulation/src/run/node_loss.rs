@@ -15,8 +15,9 @@ const INVARIANT: &str = "what-if is right";
 /// Returns whether each app with a task on the node would survive.
 fn predict(world: &World, node: usize) -> Option<BTreeMap<AppId, bool>> {
     let leader = world.leader()?;
-    let (state, offers) = (&leader.store.read(Clone::clone), &leader.leader_state.offers.current());
-    let mut reports = leader.leader_state.volumes.read(Clone::clone);
+    let (state, offers) =
+        (&leader.store.read(Clone::clone), &leader.leader_state().offers.current());
+    let mut reports = leader.leader_state().volumes.read(Clone::clone);
     if world.planted == Some(Planted::WrongPrediction) {
         reports.clear();
     }
@@ -67,7 +68,7 @@ impl Run {
         self.until(LIVENESS_TIMEOUT, "all agents make offers", |world| {
             world
                 .leader()
-                .is_some_and(|leader| leader.leader_state.offers.current().len() == AGENTS)
+                .is_some_and(|leader| leader.leader_state().offers.current().len() == AGENTS)
         })?;
         let mut pending = predict(&self.world, node).ok_or("the leader is gone")?;
         let failed_before = failed_tasks(&self.world).unwrap_or_default();

@@ -60,7 +60,7 @@ impl Operator {
     fn read<T>(&self, read: impl FnOnce(&State, &VolumeReports) -> T) -> T {
         self.master
             .store
-            .read(|state| self.master.leader_state.volumes.read(|reports| read(state, reports)))
+            .read(|state| self.master.leader_state().volumes.read(|reports| read(state, reports)))
     }
 
     /// Returns the log index, or `None` if the command was rejected or its outcome is unknown.

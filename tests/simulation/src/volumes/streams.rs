@@ -44,8 +44,15 @@ pub async fn serve(volumes: Volumes, stream: DuplexStream, peer: Option<NodeId>)
     let (receive, mut send) = split(stream);
     let mut receive = Receiver(receive);
     let served = if let Some(peer) = peer {
-        let Ok(Some(PeerRequest::Volume(request))) = read_frame(&mut receive).await else { return };
-        volumes.serve_transfer(request, &peer, &mut send, &mut receive).await
+        match read_frame(&mut receive).await {
+            Ok(Some(PeerRequest::Volume(request))) => {
+                volumes.serve_transfer(request, &peer, &mut send, &mut receive).await
+            }
+            Ok(Some(PeerRequest::VolumeHash(request))) => {
+                volumes.serve_hash(request, &mut send).await
+            }
+            _ => return,
+        }
     } else {
         let Ok(Some(StreamRequest::Volume { id, request })) = read_frame(&mut receive).await else {
             return;

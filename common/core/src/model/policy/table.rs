@@ -129,6 +129,11 @@ labels! {
         LABEL_OMIT_ENV = "BRAMBLE_OMIT_ENV", "Names, separated by commas";
         omitted_variables() -> Vec<&'a str> = parse::comma_list, Warn, NEW_TASKS;
 
+        /// Keeps the tasks waiting until these paths exist on their node, instead of creating them. Compose's
+        /// `create_host_path: false` sets it.
+        LABEL_REQUIRED_PATHS = "BRAMBLE_REQUIRED_PATHS", "Host paths of the app's volumes, separated by commas";
+        required_paths() -> Vec<&'a str> = parse::comma_list, Warn, NEW_TASKS;
+
         /// Sets the owner and mode of secret files. Otherwise, only the task's user can read them.
         LABEL_SECRET_FILES = "BRAMBLE_SECRET_FILES",
             "A comma-separated list of `PATH=UID:GID:MODE`, such as `/run/secrets/key=0:0:0444`";

@@ -102,6 +102,9 @@ pub struct TaskSpec {
     pub only_reports_health: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secret_files: Vec<FileAccess>,
+    /// The host paths of `volumes` that the task waits for. See [`crate::model::LABEL_REQUIRED_PATHS`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub required_paths: Vec<String>,
     /// The task on the same agent whose network namespace this task joins. `network` then has no ports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_of: Option<TaskId>,
@@ -124,6 +127,7 @@ impl TaskSpec {
             docker_lifecycle: false,
             only_reports_health: false,
             secret_files: Vec::new(),
+            required_paths: Vec::new(),
             network_of: None,
             command,
             image: None,

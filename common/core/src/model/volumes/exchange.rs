@@ -1,5 +1,6 @@
 //! The leader's volume assignments and the agents' volume reports. Neither is stored in the log.
 
+use crate::level;
 use crate::model::{
     AgentId, OperationKind, ReplicaState, Snapshot, SnapshotId, State, VolumeFormat, VolumeId,
     VolumeRecord,
@@ -23,6 +24,9 @@ pub struct VolumeAssignment {
     /// [`crate::model::Replica::uncompared`], once that owner no longer contacts this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uncompared: Option<SnapshotId>,
+    /// Whether the other node can hash its copy: the destination of the owner's move, or else the owner.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub peer_hashes: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,7 +99,7 @@ pub struct VolumeReport {
 /// Why a node's copy cannot be trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VolumeFault {
-    /// Some data cannot be read, or does not match its checksum.
+    /// Some data cannot be read, or does not match its checksum or the owner's data.
     Corrupt,
     /// The copy cannot be set up, or its file system has become read-only after an error.
     Unusable,
@@ -168,7 +172,22 @@ impl State {
             .get(agent_id)
             .and_then(|replica| replica.uncompared)
             .filter(|last| is_retired || last.epoch < epoch);
-        Some(VolumeAssignment { epoch, format, size_bytes, role, last_move, verify, uncompared })
+        let peer = match role {
+            VolumeRole::Primary(_) => volume.moving_to(),
+            _ => volume.node.as_ref(),
+        };
+        let peer_hashes =
+            peer.is_some_and(|peer| self.agent_supports(peer, level::COMPARED_COPIES));
+        Some(VolumeAssignment {
+            epoch,
+            format,
+            size_bytes,
+            role,
+            last_move,
+            verify,
+            uncompared,
+            peer_hashes,
+        })
     }
 
     fn volume_role(

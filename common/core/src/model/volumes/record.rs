@@ -25,8 +25,6 @@ pub const REPLICATION_INTERVAL_DEFAULT_MS: u64 = 5 * 60_000;
 /// The default and the minimum delay of an automatic failover, in milliseconds.
 pub const FAILOVER_AFTER_DEFAULT_MS: u64 = 2 * 60_000;
 pub const FAILOVER_AFTER_MIN_MS: u64 = crate::lease::LEASE_MS + crate::lease::LEASE_MARGIN_MS;
-/// A replica that is more than this many intervals behind is stale.
-pub const STALE_AFTER_INTERVALS: u32 = 3;
 /// The number of voters that automatic failover requires.
 pub const FAILOVER_VOTERS_MIN: usize = 3;
 
@@ -115,7 +113,7 @@ pub enum ReplicaState {
     /// The first copy is not complete.
     Seeding,
     InSync,
-    /// The copy is complete, but more than [`STALE_AFTER_INTERVALS`] behind.
+    /// The copy is complete, but replication rounds have stopped reaching it.
     Stale,
     /// The node receives no more snapshots. It deletes its data, except for snapshots that only a
     /// user may remove.

@@ -37,8 +37,13 @@ fn three_nodes() -> State {
     });
     let copies = ["a", "b"].map(|id| (NodeId::new(id), sealed(3))).into();
     state.data_key = Some(DataKey { id: "k".into(), copies });
-    let record =
-        SecretRecord { value: sealed(4), version: 7, created_at: Time(1), changed_at: Time(2) };
+    let record = SecretRecord {
+        value: sealed(4),
+        version: 7,
+        created_at: Time(1),
+        changed_at: Time(2),
+        is_internal: false,
+    };
     state.secrets.insert("s".into(), record);
     state
 }

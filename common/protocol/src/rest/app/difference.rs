@@ -9,6 +9,8 @@ use std::collections::BTreeSet;
 const IGNORED_FIELDS: [&str; 2] = ["version", "versionInfo"];
 /// Maximum length, in characters, of a value that is shown.
 const VALUE_CHARS_MAX: usize = 60;
+/// The length of `sha256:` and twelve digits.
+const DIGEST_CHARS: usize = 19;
 
 /// Returns the fields that differ, for example `instances: 1 -> 3`. Secret values are never
 /// included.
@@ -19,6 +21,15 @@ pub fn differences(before: &App, after: &App) -> Vec<String> {
     };
     let mut changes = Vec::new();
     collect("", &fields(before), &fields(after), &mut changes);
+    let kept_tags =
+        after.tagged_images().filter(|tag| before.tagged_images().any(|old| old == *tag));
+    for tag in kept_tags {
+        let [old, new] = [before, after].map(|app| match app.image_digests.get(&tag) {
+            Some(digest) => digest.chars().take(DIGEST_CHARS).collect(),
+            None => "first pull".to_string(),
+        });
+        changes.extend((old != new).then(|| format!("{tag}: {old} -> {new}")));
+    }
     changes
 }
 

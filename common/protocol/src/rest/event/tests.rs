@@ -30,6 +30,7 @@ fn deployment() -> Deployment {
         original: Group::default(),
         target,
         rollouts: <_>::default(),
+        image_waits: <_>::default(),
         rollback_of: None,
     }
 }

@@ -82,7 +82,10 @@ pub(crate) async fn put(
         let plan = call
             .api()
             .store
-            .read(|state| state_machine::preview(state, &changes.groups, &changes.apps))
+            .read(|state| {
+                let apps = changes.apps.into_iter().map(|change| change.keeping_digests(state));
+                state_machine::preview(state, &changes.groups, &Vec::from_iter(apps))
+            })
             .map_err(bramble_master::propose::ProposeError::from)?;
         return Ok(reply::json(StatusCode::OK, &steps(&plan)));
     }

@@ -46,7 +46,7 @@ pub(crate) fn omitted(call: &RequestContext) -> Vec<String> {
 
 fn schedule_view(call: &RequestContext) -> Option<BackupScheduleView> {
     let omitted = omitted(call);
-    let progress = call.api().leader_state.backup.current().map(|running| running.progress);
+    let progress = call.api().leader_state().backup.current().map(|running| running.progress);
     call.api().store.read(|state| {
         let backups = state.backups.as_ref()?;
         let BackupSettings { repository, schedule, options, keep, paused } =
@@ -134,9 +134,47 @@ pub(crate) async fn change_schedule(
         crate::authorization::check_image_origin(state, &settings.repository.image)?;
         Ok::<_, ApiError>(Box::new(settings))
     })?;
+    test_credentials(call, &settings.repository, &secrets).await?;
     store_secrets(call, secrets).await?;
     change::commit(call, Command::ChangeBackups(BackupChange::Schedule { settings, date })).await?;
     if run { request_backup(call).await } else { get_schedule(call) }
+}
+
+/// Refuses changes that would lock the cluster out of a repository to which it has backed up.
+async fn test_credentials(
+    call: &RequestContext,
+    repository: &Repository,
+    changes: &SecretChanges,
+) -> Result<(), ApiError> {
+    let leader = leader(call)?;
+    let mut changes = changes.clone();
+    changes.remove(&BackupSecret::Passphrase.name());
+    let needs_test = leader.store.read(|state| {
+        changes.retain(|name, value| {
+            let stored = leader.vault.open(state, name).ok().flatten();
+            stored.as_ref().map_or(&[][..], Secret::expose) != value.as_bytes()
+        });
+        let has_worked = state.backups.as_ref().is_some_and(|backups| {
+            let current = &backups.settings.repository;
+            backups.last_success.is_some()
+                && (&current.location, &current.node) == (&repository.location, &repository.node)
+        });
+        has_worked && !changes.is_empty()
+    });
+    if !needs_test {
+        return Ok(());
+    }
+    // The test cleans up after itself even if the client disconnects.
+    let test = tokio::spawn(offsite::test_credentials(leader, repository.clone(), changes));
+    let failure = match test.await {
+        Ok(Ok(())) => return Ok(()),
+        Ok(Err(error)) => error.to_string(),
+        Err(error) => error.to_string(),
+    };
+    Err(invalid(
+        "environment",
+        format!("the new credentials do not work, so nothing was changed: {failure}"),
+    ))
 }
 
 async fn store_secrets(call: &RequestContext, secrets: SecretChanges) -> Result<(), ApiError> {
@@ -281,6 +319,10 @@ fn patched(
         },
         paused: patch.paused.or(current.map(|current| current.paused)).unwrap_or(false),
     };
+    let changes_retention = patch.keep_daily.or(patch.keep_weekly).or(patch.keep_monthly).is_some();
+    if changes_retention && settings.keep == (Retention { daily: 0, weekly: 0, monthly: 0 }) {
+        return Err(invalid("keepDaily", "keep at least one daily, weekly or monthly backup"));
+    }
     // Otherwise the first plain volume that is created later would make every backup fail.
     if settings.options.plain_volumes.is_none() && !settings.paused {
         let text = "choose how volumes without snapshots are copied: --pause stops their apps, and --live does not";

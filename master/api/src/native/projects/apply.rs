@@ -75,7 +75,7 @@ impl Deployment<'_> {
         let mut commit = store.read(|state| self.draft_commit(state, &record, &changes));
         let draft = self.command(DeploymentId::new(""), changes.clone(), commit.clone());
         authorization::permit(call, &draft)?;
-        let offers = call.api().leader_state.offers.current();
+        let offers = call.api().leader_state().offers.current();
         let (outcome, mut plan) = store.read(|state| {
             admission::check(state, &draft)?;
             let outcome = preview_apps(state, &[], &changes, Some((group, &commit)))
@@ -299,6 +299,9 @@ impl Deployment<'_> {
             None
         } else if options.release_images {
             Some(tagged)
+        } else if let Some(record) = deployed.filter(|_| self.cause == RevisionCause::Browser) {
+            // An edit in the browser is not a request for new images.
+            state.recorded_digest(&record.app, image)
         } else {
             state.held_digest(id, image, tagged).or((!stays).then_some(tagged))
         }

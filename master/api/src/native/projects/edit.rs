@@ -90,16 +90,20 @@ pub(crate) async fn edit(
         move || {
             let project = load_stored(&source, &name, &[])?;
             // A file that the CLI has deployed with an unknown key stays editable.
-            let was_invalid = || {
-                load_stored(&earlier, &name, &[]).is_ok_and(|earlier| earlier.validate().is_err())
-            };
+            let earlier = load_stored(&earlier, &name, &[]).ok();
             match project.validate() {
-                Err(error) if !was_invalid() => Err(error),
-                _ => Ok(project),
+                Err(error) if earlier.as_ref().is_none_or(|earlier| earlier.validate().is_ok()) => {
+                    Err(error)
+                }
+                _ => Ok((
+                    project,
+                    earlier.map(|earlier| earlier.unknown_keys().to_vec()).unwrap_or_default(),
+                )),
             }
         }
     };
-    let project = planning::blocking(load).await?.map_err(|error| located(error, &source))?;
+    let (project, deployed_keys) =
+        planning::blocking(load).await?.map_err(|error| located(error, &source))?;
     let notes = adopt_edited_files(&project, &mut source, &earlier)
         .map_err(|error| located(error, &source))?;
     cluster.use_stored(&source);
@@ -109,7 +113,7 @@ pub(crate) async fn edit(
         .map_err(|refusal| located(refusal.into(), &source))?;
     let planner = {
         let identity = identity.clone();
-        let options = Options { local_paths, ..Options::default() };
+        let options = Options { local_paths, deployed_keys, ..Options::default() };
         move |cluster: &Cluster| {
             plan(
                 Request {

@@ -90,7 +90,7 @@ pub(crate) async fn prepare_import(
             "{name} went back in time, and its replica has newer data. Run `bramble volume failover {name}` first"
         )));
     }
-    if call.api().leader_state.volumes.read(|reports| volume.has_lost_data(reports, &id)) {
+    if call.api().leader_state().volumes.read(|reports| volume.has_lost_data(reports, &id)) {
         call.require_level(level::NODE_LOSS, "imports into volumes whose data is missing")?;
         commit(call, VolumeChange::AwaitRestore { id: id.clone(), epoch: volume.epoch }).await?;
     }
@@ -122,7 +122,7 @@ impl<'a> Target<'a> {
     /// Returns the owner. If it sends no reports, the error names the copy that can be exported instead.
     fn working_owner(&self) -> Result<AgentId, ApiError> {
         let (owner, api) = (self.owner()?, self.call.api());
-        let alternative = api.leader_state.volumes.read(|reports| {
+        let alternative = api.leader_state().volumes.read(|reports| {
             let is_silent = report_of(reports, owner, &self.id).is_none();
             copies(reports, &self.id, Some(owner)).first().filter(|_| is_silent)?.snapshot
         });
@@ -141,7 +141,7 @@ impl<'a> Target<'a> {
         name: &str,
     ) -> Result<(Self, Option<SnapshotId>), ApiError> {
         let id = VolumeId::new(name);
-        let found = call.api().leader_state.volumes.read(|reports| {
+        let found = call.api().leader_state().volumes.read(|reports| {
             copies(reports, &id, None).first().map(|copy| (copy.agent_id.clone(), copy.snapshot))
         });
         let (node, snapshot) = found.ok_or_else(|| ApiError::VolumeUnknown(name.into()))?;
@@ -154,7 +154,7 @@ impl<'a> Target<'a> {
     }
 
     fn holder(&self, snapshot: SnapshotId) -> Result<AgentId, ApiError> {
-        let (book, volume) = (&self.call.api().leader_state.volumes, (&self.id, &self.volume));
+        let (book, volume) = (&self.call.api().leader_state().volumes, (&self.id, &self.volume));
         let holder = book.read(|reports| snapshot_holder(reports, volume, snapshot).cloned());
         holder.ok_or_else(|| {
             let name = &self.volume.name;

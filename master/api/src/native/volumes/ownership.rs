@@ -61,7 +61,7 @@ pub(crate) async fn fail_over(
     let change = call.api().store.read(|state| {
         let node =
             action.node.as_deref().map(|node| agents::find_current(state, node)).transpose()?;
-        let (book, node) = (&call.api().leader_state.volumes, node.map(|node| &node.id));
+        let (book, node) = (&call.api().leader_state().volumes, node.map(|node| &node.id));
         book.read(|reports| manual_failover(state, reports, (&id, &volume), node, action.force))
             .map_err(ApiError::Volume)
     })?;
@@ -79,7 +79,7 @@ pub(crate) async fn take_from(
     node: &str,
     force: bool,
 ) -> Result<(), ApiError> {
-    let (store, book) = (&call.api().store, &call.api().leader_state.volumes);
+    let (store, book) = (&call.api().store, &call.api().leader_state().volumes);
     let Ok(owner) = store.read(|state| agents::find(state, node).map(|agent| agent.id.clone()))
     else {
         return Ok(());

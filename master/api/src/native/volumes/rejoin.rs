@@ -28,7 +28,7 @@ pub(super) async fn await_successor(call: &RequestContext, old: &AgentId) -> Res
     let are_reported = |reports: &VolumeReports, ids: &[VolumeId]| {
         ids.iter().all(|id| report_of(reports, &new, id).is_some())
     };
-    if api.leader_state.volumes.read(|reports| are_reported(reports, &owned)) {
+    if api.leader_state().volumes.read(|reports| are_reported(reports, &owned)) {
         return Ok(());
     }
     let unreported = || {
@@ -41,7 +41,7 @@ pub(super) async fn await_successor(call: &RequestContext, old: &AgentId) -> Res
     let listed = query_agent::<Vec<VolumeSummary>>(api, &new, StreamRequest::ListVolumes).await;
     let listed = listed.map_err(|_| unreported())?;
     owned.retain(|id| listed.iter().any(|volume| volume.id == *id));
-    let mut reports = api.leader_state.volumes.watch();
+    let mut reports = api.leader_state().volumes.watch();
     let reported = reports.wait_for(|reports| are_reported(reports, &owned));
     let is_reported = matches!(tokio::time::timeout(AGENT_TIMEOUT, reported).await, Ok(Ok(_)));
     if is_reported { Ok(()) } else { Err(unreported()) }
@@ -58,7 +58,7 @@ pub(crate) async fn require_lost_disk(
     await_successor(call, old).await?;
     let api = call.api();
     let holder = api.store.read(|state| {
-        api.leader_state.volumes.read(|reports| {
+        api.leader_state().volumes.read(|reports| {
             let mut volumes = state.volumes.iter();
             let holder = volumes.find_map(|(id, volume)| {
                 rejoined_owner(reports, id, volume).filter(|_| volume.node.as_ref() == Some(old))

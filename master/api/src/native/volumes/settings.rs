@@ -106,7 +106,7 @@ pub(crate) async fn create(
             None => {
                 let id = VolumeId::new(from);
                 let found =
-                    call.api().leader_state.volumes.read(|reports| {
+                    call.api().leader_state().volumes.read(|reports| {
                         copies(reports, &id, None).first().map(|copy| copy.found())
                     });
                 let found = found.ok_or_else(|| ApiError::VolumeUnknown(from.into()))?;
@@ -181,7 +181,7 @@ pub(crate) async fn remove(
             record.owner_report(reports, &id).is_some_and(|report| report.data.is_none())
         };
         record.node.as_ref().is_some_and(|owner| !state.is_reachable(owner))
-            || (record.provisioned && call.api().leader_state.volumes.read(is_missing))
+            || (record.provisioned && call.api().leader_state().volumes.read(is_missing))
     };
     let force = force && call.api().store.read(is_lost);
     if volume.named || (force && volume.name.is_some()) {

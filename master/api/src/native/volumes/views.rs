@@ -222,7 +222,7 @@ pub(crate) fn recorded(
     call: &RequestContext,
     only: Option<&VolumeId>,
 ) -> BTreeMap<Key, VolumeView> {
-    let (book, now) = (&call.api().leader_state.volumes, call.api().store.date());
+    let (book, now) = (&call.api().leader_state().volumes, call.api().store.date());
     // A user can see a granted volume without the apps that use it.
     let mounted = |state: &State| BTreeSet::from_iter(state.apps_by_volume().into_keys().cloned());
     let in_use = call.api_override.as_ref().map(|_| call.shared.api.store.read(mounted));

@@ -254,6 +254,7 @@ fn seed(all: &mut State) {
         plan: Plan { steps: vec![Step { actions: vec![action] }] },
         current_step: 0,
         rollouts: Default::default(),
+        image_waits: <_>::default(),
         rollback_of: None,
     };
     all.deployments.insert(deployment.id.clone(), deployment.into());

@@ -3,7 +3,7 @@
 use super::catalog::{ID, PREPARATION, archive_path, item_tags, path_of};
 use super::loan::Loan;
 use super::read::{LIST_TIMEOUT, check_access};
-use super::session::{CACHE_PATH, Mount, Session};
+use super::session::{CACHE_PATH, Mount, Session, Setup};
 use crate::backup::FullBackupError;
 use crate::backup::exec::{Input, Output};
 use crate::backup::full::{Destination, Part};
@@ -128,7 +128,12 @@ impl<'a> ResticDestination<'a> {
             writable: true,
         });
         let mounts: Vec<_> = data.into_iter().chain(cache).collect();
-        let started = Session::start_with(self.leader, self.repository, Some(&node), &mounts).await;
+        let started = Session::start_with(
+            self.leader,
+            self.repository,
+            &Setup { node: Some(&node), mounts: &mounts, ..Setup::default() },
+        )
+        .await;
         // A loan ends with the agent's connection.
         started.inspect_err(|_| drop(self.caches.remove(agent_id)))
     }

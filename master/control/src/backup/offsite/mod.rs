@@ -4,6 +4,7 @@
 //! state is saved last and its tags say which items are missing. Snapshots without a state do not count.
 
 mod catalog;
+mod credentials;
 mod destination;
 mod loan;
 mod read;
@@ -13,6 +14,7 @@ mod save;
 mod session;
 mod verify;
 
+pub use credentials::test_credentials;
 pub use read::{list, read_file, restore_directory};
 pub use save::take_backup;
 pub use session::{job, stop_runs};

@@ -3,7 +3,7 @@
 use super::catalog::{self, ResticSnapshot};
 use super::loan::Loan;
 use super::repairs;
-use super::session::{Mount, Session};
+use super::session::{Mount, Session, Setup};
 use crate::backup::FullBackupError;
 use crate::leader::{Directory, Leader};
 use bramble_core::model::{Repository, Snapshot};
@@ -102,7 +102,12 @@ pub async fn restore_directory(
     )
     .await?;
     let mount = Mount { host_path: &loan.host_path, path: &item.path, writable: true };
-    let session = Session::start_with(leader, repository, Some(&here), &[mount]).await?;
+    let session = Session::start_with(
+        leader,
+        repository,
+        &Setup { node: Some(&here), mounts: &[mount], ..Setup::default() },
+    )
+    .await?;
     let restored = run_restore(&session, snapshot).await;
     session.stop().await;
     restored?;

@@ -10,9 +10,10 @@ use bramble_core::model::{
     AgentId, BACKUP_JOB, InstanceId, Job, JobName, PROVIDER_LOAN, ROLE_ANY, Repository, RunCounts,
     State, TaskId, TaskState, Trigger, Volume, VolumeMode,
 };
+use bramble_protocol::backup::SECRETS_PREFIX;
 use bramble_protocol::normalize::job::checked;
 use serde_json::{Map, Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +37,15 @@ pub(super) struct Mount<'a> {
     pub writable: bool,
 }
 
+/// What a session needs besides the stored settings.
+#[derive(Default)]
+pub(super) struct Setup<'a> {
+    pub node: Option<&'a str>,
+    pub mounts: &'a [Mount<'a>],
+    /// The secrets that the task gets in place of stored ones, by the stored one's name. `None` omits it.
+    pub replaced: BTreeMap<String, Option<String>>,
+}
+
 /// A running task. Dropping the session kills it.
 pub(super) struct Session {
     leader: Leader,
@@ -48,30 +58,34 @@ pub(super) struct Session {
 /// # Errors
 /// The settings do not make a valid definition.
 pub fn job(state: &State, repository: &Repository) -> Result<Job, FullBackupError> {
-    job_with(state, repository, "restic snapshots", None, &[])
+    job_with(state, repository, "restic snapshots", &Setup::default())
 }
 
 fn job_with(
     state: &State,
     repository: &Repository,
     script: &str,
-    node: Option<&str>,
-    mounts: &[Mount<'_>],
+    Setup { node, mounts, replaced }: &Setup<'_>,
 ) -> Result<Job, FullBackupError> {
+    let stored = state.secrets.keys().filter(|name| name.starts_with(SECRETS_PREFIX));
+    let mut sources = BTreeMap::from_iter(stored.map(|name| (name, Some(name))));
+    sources.extend(replaced.iter().map(|(name, source)| (name, source.as_ref())));
+    let sources =
+        BTreeMap::from_iter(sources.into_iter().filter_map(|(name, source)| Some((name, source?))));
     let (mut secrets, mut env, mut volumes) = (Map::new(), Map::new(), Vec::new());
     let prefix = BackupSecret::Variable("").name();
-    for (name, variable) in
-        state.secrets.keys().filter_map(|name| Some((name, name.strip_prefix(&prefix)?)))
+    for (variable, source) in
+        sources.iter().filter_map(|(name, source)| Some((name.strip_prefix(&prefix)?, source)))
     {
-        secrets.insert(variable.into(), json!({ "source": name }));
+        secrets.insert(variable.into(), json!({ "source": source }));
         env.insert(variable.into(), json!({ "secret": variable }));
     }
     // ssh tries this file whatever the type of the key in it.
     for (secret, file) in
         [(BackupSecret::SshKey, "id_rsa"), (BackupSecret::KnownHosts, "known_hosts")]
     {
-        if state.secrets.contains_key(&secret.name()) {
-            secrets.insert(format!("ssh-{file}"), json!({ "source": secret.name() }));
+        if let Some(source) = sources.get(&secret.name()) {
+            secrets.insert(format!("ssh-{file}"), json!({ "source": source }));
             volumes.push(json!({ "containerPath": format!("/root/.ssh/{file}"), "secret": format!("ssh-{file}") }));
         }
     }
@@ -142,18 +156,17 @@ pub async fn stop_runs(leader: &Leader) -> Result<(), FullBackupError> {
 impl Session {
     /// Starts a session on any node that reaches the repository.
     pub async fn start(leader: &Leader, repository: &Repository) -> Result<Self, FullBackupError> {
-        Self::start_with(leader, repository, None, &[]).await
+        Self::start_with(leader, repository, &Setup::default()).await
     }
 
     pub async fn start_with(
         leader: &Leader,
         repository: &Repository,
-        node: Option<&str>,
-        mounts: &[Mount<'_>],
+        setup: &Setup<'_>,
     ) -> Result<Self, FullBackupError> {
         let name = JobName::new(BACKUP_JOB);
         let (stored, own) = leader.store.read(|state| {
-            let own = job_with(state, repository, IDLE, node, mounts)?;
+            let own = job_with(state, repository, IDLE, setup)?;
             Ok::<_, FullBackupError>((job(state, repository)?, own))
         })?;
         let (next, left, counts) = (None, None, RunCounts::default());
@@ -172,7 +185,7 @@ impl Session {
         };
         leader.store.wait_for(SCHEDULING_TIMEOUT, is_placed).await.ok_or_else(|| {
             FullBackupError::Unschedulable {
-                place: node.or(repository.node.as_deref()).unwrap_or("the cluster").into(),
+                place: setup.node.or(repository.node.as_deref()).unwrap_or("the cluster").into(),
                 memory_mib: repository.memory_mib,
                 is_local: repository.node.is_some(),
             }

@@ -224,7 +224,7 @@ async fn a_snapshot_is_restored_as_another_voter() {
     for command in [bootstrap_command(), put("kept", 1), register_agent(1)] {
         propose(&old, command).await.expect("commits");
     }
-    let image = old.export_snapshot().expect("a snapshot");
+    let image = old.state_snapshot().and_then(|state| state.encode()).expect("a snapshot");
     let mut last_index = 0;
     for n in 0..20 {
         last_index = propose(&old, put(&format!("lost-{n}"), 1)).await.expect("commits").index;
@@ -274,7 +274,7 @@ async fn a_restore_keeps_keys_and_does_not_reuse_their_indexes() {
     {
         propose(&old, command).await.expect("commits");
     }
-    let backup = StateSnapshot::decode(&old.export_snapshot().expect("exports")).expect("decodes");
+    let backup = old.state_snapshot().expect("a snapshot");
     old.shutdown().await;
 
     let config = config(&dir.path().join("new"), 1);

@@ -23,6 +23,7 @@ fn deployment(apps: &[&str], steps: usize, current_step: u32) -> Arc<Deployment>
         original: Group::default(),
         target,
         rollouts: <_>::default(),
+        image_waits: <_>::default(),
         rollback_of: None,
     })
 }

@@ -3,10 +3,11 @@
 use super::{Content, DiskFault, NAME_BYTES, VolumeDisk, entries};
 use crate::determinism;
 use bramble_agent::volumes::{
-    Disk, Headroom, NewestSnapshot, OnProgress, Pending, Source, Space, VolumeError,
+    Disk, Headroom, NewestSnapshot, OnProgress, Pace, Pending, Source, Space, VolumeError,
 };
 use bramble_core::model::{Snapshot, VolumeFormat};
 use bramble_net::{end_data, read_data, write_data};
+use bramble_protocol::volume::ContentHash;
 use rand::Rng;
 use std::fs::{self, File};
 use std::io;
@@ -258,7 +259,19 @@ impl Disk for VolumeDisk {
         })
     }
 
-    fn find_damage(&self, newest: NewestSnapshot, _: bool) -> Pending<'_, Option<PathBuf>> {
+    fn hash<'a>(&'a self, directory: &'a Path, _: Pace) -> Pending<'a, ContentHash> {
+        Box::pin(async move {
+            self.wait(SNAPSHOT_MS).await;
+            let failed =
+                |source| VolumeError::Io { action: "read", path: directory.into(), source };
+            let content = Content::read(directory).map_err(failed)?;
+            let mut hash = [u8::from(content.is_corrupt); 32];
+            hash[..8].copy_from_slice(&content.version.to_be_bytes());
+            Ok(ContentHash(hash))
+        })
+    }
+
+    fn find_damage(&self, newest: NewestSnapshot, _: Pace) -> Pending<'_, Option<PathBuf>> {
         Box::pin(async move {
             self.wait(SNAPSHOT_MS).await;
             Ok(newest().filter(|path| Content::read(path).is_ok_and(|content| content.is_corrupt)))
