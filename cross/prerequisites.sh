@@ -77,6 +77,7 @@ test | bench | screenshots)
     need tc iproute2 "slows links down while testing"
     need nsenter util-linux "enters the networks of hosts while testing"
     need iptables iptables "sets up a firewall like Docker's while testing"
+    need mke2fs e2fsprogs "formats the disks of hosts while testing"
     ;;&
 test | image | vm)
     need fsck.vfat dosfstools "checks the file systems of images"
@@ -163,7 +164,6 @@ bench)
     need rsync rsync "a file transfer to compare with"
     need etcd etcd-server "a key-value store to compare with"
     need qemu-storage-daemon qemu-system-common "emulates a slow SD card"
-    need mke2fs e2fsprogs "formats the emulated SD card"
     need docker-registry docker-registry "a registry to pull from"
     need skopeo skopeo "pushes an image to the registry"
     need mmdebstrap mmdebstrap "builds a Debian image to deploy"

@@ -18,7 +18,7 @@ WARM_UP_S = 5
 
 def measure(binary, root, rows, quick, idle_seconds):
     """Add a row for each measure: name, value, target."""
-    lab = Lab(binary, root, masters=3, agents=3)
+    lab = Lab(binary, root, masters=3, agents=3, with_disks=True)
     try:
         rows.append(("six nodes, start to formed", f"{lab.form():.1f} s", "<= 5 s (Swarm 8.1)"))
         # This comes first: after many changes, an automatic backup is deferred for up to ten minutes.
@@ -34,7 +34,7 @@ def measure(binary, root, rows, quick, idle_seconds):
     finally:
         lab.close()
     root = f"{root}/three"
-    lab = Lab(binary, root, masters=3, agents=0)
+    lab = Lab(binary, root, masters=3, agents=0, with_disks=True)
     try:
         lab.form()
         idle_traffic(lab, rows, 5 if quick else 30)

@@ -100,7 +100,7 @@ def home_router(lab: Lab, root: str, home: list[Host]) -> Iterator[Host]:
                 check=False,
             )
         if router:
-            router.power_off()
+            router.close()
         lab.close()
 
 

@@ -75,7 +75,7 @@ def joined_agents(binary: str, root: pathlib.Path, count: int) -> Iterator[None]
     with contextlib.ExitStack() as stack:
         for number in range(2, count + 2):
             host = OtherHost(binary, root, number, "agent", f"{root}/n{number}.log")
-            stack.callback(host.power_off)
+            stack.callback(host.close)
             host.start(*RESOURCES, "--insecure-registries", LAN_REGISTRY, "--join", f"{ADDRESS}:7443",
                        "--token", first.verb_output("token"))
         wait("the agents",

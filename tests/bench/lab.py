@@ -4,6 +4,7 @@ The caller must already be in a private network namespace. The bridge is created
 benchmark reaches every host and nothing else.
 """
 
+import contextlib
 import glob
 import os
 import shutil
@@ -11,6 +12,7 @@ import signal
 import subprocess
 import time
 
+import power
 from node_driver import PATIENCE_S, RESOURCES, Node
 
 NETWORK = "10.78.0"
@@ -37,10 +39,16 @@ class Host(Node):
         super().__init__(binary, f"{root}/{name}", name, verb, f"{NETWORK}.{number}", timeout=10)
         self.number = number
         self.log = log
+        self.data = f"{self.root}/data"
         os.makedirs(self.root)
-        self.boot()
+        self.connect()
 
     def boot(self):
+        """Follows `power_off`. It does not start bramble."""
+        power.restore(self.data)
+        self.connect()
+
+    def connect(self):
         self.anchor = subprocess.Popen(["unshare", "--net", "sleep", "infinity"])
         own = os.readlink("/proc/self/ns/net")
         while os.readlink(f"/proc/{self.anchor.pid}/ns/net") == own:
@@ -63,6 +71,17 @@ class Host(Node):
         run("ip", "link", "set", f"p{self.number}", "down")
 
     def power_off(self):
+        """Ends everything on a host with a disk of its own, which loses the writes that were not synced."""
+        assert os.path.ismount(self.data), f"{self.name} has no disk of its own"
+        self.unplug()
+        # No process may react to the failure of its disk.
+        for pid in {self.process.pid, *self.task_pids()}:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGSTOP)
+        power.cut(self.data)
+        self.close()
+
+    def close(self):
         """Kills everything on the host without letting a packet out."""
         self.unplug()
         if self.process:
@@ -106,7 +125,7 @@ class Host(Node):
 class Lab:
     """Masters (each an agent too) and agents on one bridge."""
 
-    def __init__(self, binary, root, masters, agents, prefix="n"):
+    def __init__(self, binary, root, masters, agents, prefix="n", with_disks=False):
         run("ip", "link", "add", "br0", "type", "bridge", "mcast_snooping", "0",
             "forward_delay", "0")
         run("ip", "addr", "add", f"{NETWORK}.254/24", "brd", "+", "dev", "br0")
@@ -115,6 +134,9 @@ class Lab:
         # Logs are outside the host directories, so that they survive a failed run.
         self.hosts = [Host(binary, root, n + 1, verb, f"{root}/n{n + 1}.log", prefix)
                       for n, verb in enumerate(verbs)]
+        self.disks = [host.data for host in self.hosts if with_disks]
+        for disk in self.disks:
+            power.create_disk(disk)
         self.masters = self.hosts[:masters]
         self.agents = self.hosts[masters:]
         self.resources = list(RESOURCES)
@@ -174,5 +196,7 @@ class Lab:
 
     def close(self):
         for host in self.hosts:
-            host.power_off()
+            host.close()
+        for disk in self.disks:
+            subprocess.run(["umount", "--lazy", disk], check=False)
         subprocess.run(["ip", "link", "del", "br0"], check=False)

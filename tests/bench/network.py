@@ -101,7 +101,7 @@ class Bench:
             process.terminate()
             process.wait()
         for host in self.bare:
-            host.power_off()
+            host.close()
 
     def spawn(self, place, *command):
         with open(f"{self.root}/tools.log", "ab") as log:

@@ -233,7 +233,7 @@ def creation(binary: str, root: str, rows: Rows, count: int) -> None:
 def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
     megabytes, rounds = (64, 3) if quick else (1024, 9)
     creation(binary, f"{root}/many", rows, 50 if quick else 500)
-    cluster = lab.Lab(binary, root, 3, 0)
+    cluster = lab.Lab(binary, root, 3, 0, with_disks=True)
     try:
         cluster.form()
         bramble(cluster.hosts[0], "volume", "create", "big", "--size", f"{megabytes * 5 // 4}M",

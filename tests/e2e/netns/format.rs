@@ -1,13 +1,15 @@
 //! Data directories and backups from earlier releases load without data loss, and the cluster keeps
 //! working.
 //!
-//! `format/N.tar.xz` holds the data directories of two masters as that release left them: format 1
-//! is commit 00f5759, format 2 is commit 73be8eb, format 3 is commit ad64ad1e, and format 4 is commit
-//! 51f6c2ed. Format 2 adds users, jobs and a backup. To write an archive with the previous release, run
-//! the test of the newest format's data directories with `BRAMBLE_FORMAT=FILE`.
+//! `format/N.tar.xz` holds the data directories of a cluster as that release left them: format 1 is commit
+//! 00f5759, 2 is 73be8eb, 3 is ad64ad1e, 4 is 51f6c2ed, and 5 is 8d7aaa9f. Each format adds objects to those of
+//! the one before. To write an archive with the previous release, run the test of the newest format's
+//! snapshot with `BRAMBLE_FORMAT=FILE`.
 
+mod fifth;
 mod fourth;
 mod third;
+mod whole_state;
 
 use crate::netns::cluster::{Cluster, hosts};
 use bramble_tests::{
@@ -30,6 +32,13 @@ const ENTRIES: usize = 5200;
 const TOKEN_FILE: &str = "token";
 const BACKUP_FILE: &str = "backup";
 const PASSPHRASE_FILE: &str = "passphrase";
+/// The directory in the archive with the data directories from before the first snapshot.
+const LOG_ONLY: &str = "log-only";
+const NEWEST: u32 = 5;
+
+fn new_cluster(format: u32) -> Cluster {
+    Cluster::of(hosts(MASTERS, usize::from(format >= 5)), VOTERS)
+}
 
 fn unpack(format: u32) -> TempDir {
     require_root();
@@ -85,17 +94,18 @@ fn populate(cluster: &Cluster) {
     });
     cluster.write(&[0], "POST", "/v2/pods", &pod.to_string());
     node.deployed();
-    // Enough for a snapshot, and for entries after it.
-    for entry in 0..ENTRIES {
-        let value = json!({"value": entry.to_string()}).to_string();
-        let (path, status) = (
-            format!("/v1/bramble/secrets/many/{}", entry % 10),
-            if entry < 10 { 201 } else { 200 },
-        );
-        node.api("PUT", &path, Some(&value)).expect(status);
-    }
+    write_entries(cluster, 0..10);
     cluster.write(&[0], "PUT", "/v2/apps/shop/menu", r#"{"instances":2}"#);
     node.deployed();
+}
+
+fn write_entries(cluster: &Cluster, entries: std::ops::Range<usize>) {
+    for entry in entries {
+        let value = json!({"value": entry.to_string()}).to_string();
+        let path = format!("/v1/bramble/secrets/many/{}", entry % 10);
+        let status = if entry < 10 { 201 } else { 200 };
+        cluster.lab.node(0).api("PUT", &path, Some(&value)).expect(status);
+    }
 }
 
 /// Adds what format 1 lacks, and writes the token and a backup to `files`.
@@ -177,36 +187,49 @@ fn write_release_fixture(to: &str) {
     let binary = Release::Previous.binary();
     let all = tempfile::tempdir().expect("a directory can be made");
     let _host_files = fourth::HostFiles::mount(all.path());
-    let mut cluster = Cluster::of(hosts(MASTERS, 0), VOTERS);
+    let mut cluster = new_cluster(NEWEST);
     for host in cluster.lab.all_hosts() {
         cluster.lab.node_mut(host).set_program(&binary);
     }
-    cluster.start_all();
+    cluster.start_some(MASTERS);
     populate(&cluster);
     third::populate(&cluster, all.path());
     fourth::populate(&cluster);
+    fifth::populate(&mut cluster);
     populate_users_and_jobs(&cluster, all.path());
     fourth::back_up(&cluster, &all.path().join(PASSPHRASE_FILE), IMAGE);
-    for host in cluster.lab.all_hosts() {
-        cluster.lab.node_mut(host).down();
+    save_data(&mut cluster, &all.path().join(LOG_ONLY));
+    cluster.lab.start(cluster.lab.all_hosts());
+    cluster.wait_healthy();
+    write_entries(&cluster, 10..ENTRIES);
+    cluster.lab.node(0).deployed();
+    save_data(&mut cluster, all.path());
+    // The large window finds what the data directories have in common.
+    let xz = "xz --lzma2=preset=6,dict=192MiB";
+    tar(&["--sparse", "--use-compress-program", xz, "-cf", to, "."], all.path());
+}
+
+/// Stops all nodes, and copies their data directories.
+fn save_data(cluster: &mut Cluster, to: &Path) {
+    std::fs::create_dir_all(to).expect("a directory can be made");
+    for host in cluster.lab.all_hosts().rev() {
+        let node = cluster.lab.node_mut(host);
+        stdout_of(node.down());
+        copy(&node.data_dir(), &to.join(&node.name));
     }
-    for host in cluster.lab.all_hosts() {
-        let name = cluster.lab.node(host).name.clone();
-        let data = cluster.lab.node(host).data_dir();
-        std::fs::create_dir(all.path().join(&name)).expect("it is new");
-        let destination = all.path().join(name);
-        let done = Command::new("cp").arg("-a").arg(data.join(".")).arg(destination).status();
-        assert!(done.expect("cp runs").success());
-    }
-    tar(&["--sparse", "-cJf", to, "."], all.path());
+}
+
+fn copy(from: &Path, to: &Path) {
+    let done = Command::new("cp").args(["-aT", "--sparse=always"]).args([from, to]).status();
+    assert!(done.expect("cp runs").success());
 }
 
 /// Starts a cluster on the data directories in `files`.
-fn start_on(files: &Path) -> Cluster {
-    let mut cluster = Cluster::of(hosts(MASTERS, 0), VOTERS);
+fn start_on(format: u32, files: &Path) -> Cluster {
+    let mut cluster = new_cluster(format);
     for host in cluster.lab.all_hosts() {
         let node = cluster.lab.node(host);
-        std::fs::rename(files.join(&node.name), node.data_dir()).expect("on one file system");
+        copy(&files.join(&node.name), &node.data_dir());
     }
     cluster.lab.start(cluster.lab.all_hosts());
     cluster.wait_healthy();
@@ -215,7 +238,7 @@ fn start_on(files: &Path) -> Cluster {
 
 #[e2e(slots = 2)]
 fn data_directories_of_format_1_open() {
-    let cluster = start_on(unpack(1).path());
+    let cluster = start_on(1, unpack(1).path());
     check_definitions(&cluster);
     check_tasks(&cluster, 1);
 }
@@ -223,7 +246,7 @@ fn data_directories_of_format_1_open() {
 #[e2e(slots = 2)]
 fn data_directories_of_format_2_open() {
     let files = unpack(2);
-    let cluster = start_on(files.path());
+    let cluster = start_on(2, files.path());
     check_definitions(&cluster);
     check_users_and_jobs(&cluster, files.path());
     check_tasks(&cluster, 1);
@@ -233,7 +256,7 @@ fn data_directories_of_format_2_open() {
 fn data_directories_of_format_3_open() {
     require_btrfs();
     let files = unpack(3);
-    let cluster = start_on(files.path());
+    let cluster = start_on(3, files.path());
     check_definitions(&cluster);
     third::check_definitions(&cluster);
     check_users_and_jobs(&cluster, files.path());
@@ -244,18 +267,67 @@ fn data_directories_of_format_3_open() {
 #[e2e(slots = 2, seconds = 30)]
 fn data_directories_of_format_4_open() {
     require_btrfs();
-    if let Ok(to) = std::env::var("BRAMBLE_FORMAT") {
-        write_release_fixture(&to);
-    }
     let files = unpack(4);
     let _host_files = fourth::HostFiles::mount(files.path());
-    let cluster = start_on(files.path());
+    let cluster = start_on(4, files.path());
     check_definitions(&cluster);
     third::check_definitions(&cluster);
     check_users_and_jobs(&cluster, files.path());
     check_tasks(&cluster, 6);
     third::check_tasks(&cluster, files.path());
     fourth::check(&cluster);
+}
+
+#[e2e(slots = 3, seconds = 30)]
+fn data_directories_of_format_5_open_from_a_snapshot() {
+    require_btrfs();
+    if let Ok(to) = std::env::var("BRAMBLE_FORMAT") {
+        write_release_fixture(&to);
+    }
+    open_format_5(".");
+}
+
+#[e2e(slots = 3, seconds = 30)]
+fn data_directories_of_format_5_open_from_only_a_log() {
+    require_btrfs();
+    open_format_5(LOG_ONLY);
+}
+
+fn open_format_5(variant: &str) {
+    let files = unpack(5);
+    let _host_files = fourth::HostFiles::mount(files.path());
+    let data = files.path().join(variant);
+    for master in ["master1", "master2"].map(|name| data.join(name)) {
+        let snapshots = std::fs::read_dir(master.join("master/raft/snapshots")).unwrap();
+        assert_eq!(snapshots.count() == 0, variant == LOG_ONLY);
+        whole_state::check_data_directory(&master);
+    }
+    let cluster = start_on(5, &data);
+    check_definitions(&cluster);
+    third::check_definitions(&cluster);
+    check_users_and_jobs(&cluster, files.path());
+    check_tasks(&cluster, fifth::VOLUMES);
+    third::check_tasks(&cluster, files.path());
+    fourth::check(&cluster);
+    fifth::check_definitions(&cluster);
+    fifth::check_tasks(&cluster);
+}
+
+#[e2e(slots = 2)]
+fn a_backup_of_format_5_is_restored() {
+    let cluster = restore_and_check(5);
+    third::check_definitions(&cluster);
+    fifth::check_definitions(&cluster);
+}
+
+#[e2e(slots = 3, seconds = 30)]
+fn a_full_backup_of_format_5_is_restored_from_a_directory() {
+    restore_all_and_check(5, fourth::FullBackup::Directory);
+}
+
+#[e2e(full, slots = 3, seconds = 90)]
+fn a_full_backup_of_format_5_is_restored_from_a_repository() {
+    restore_all_and_check(5, fourth::FullBackup::Repository);
 }
 
 #[e2e(slots = 2)]
@@ -265,27 +337,34 @@ fn a_backup_of_format_4_is_restored() {
 
 #[e2e(slots = 2, seconds = 30)]
 fn a_full_backup_of_format_4_is_restored_from_a_directory() {
-    restore_all_and_check(fourth::FullBackup::Directory);
+    restore_all_and_check(4, fourth::FullBackup::Directory);
 }
 
 #[e2e(full, slots = 2, seconds = 90)]
 fn a_full_backup_of_format_4_is_restored_from_a_repository() {
-    restore_all_and_check(fourth::FullBackup::Repository);
+    restore_all_and_check(4, fourth::FullBackup::Repository);
 }
 
-fn restore_all_and_check(backup: fourth::FullBackup) {
+fn restore_all_and_check(format: u32, backup: fourth::FullBackup) {
     require_btrfs();
     if !cfg!(target_arch = "x86_64") {
         bramble_tests::skip("the image in the backup is for x86_64");
     }
-    let files = unpack(4);
+    let files = unpack(format);
     let _host_files = fourth::HostFiles::mount(files.path());
-    let mut cluster = Cluster::of(hosts(MASTERS, 0), VOTERS);
+    whole_state::check_full_backup(&files.path().join("host/directory"), PASSWORD);
+    let mut cluster = new_cluster(format);
     cluster.start_all();
     fourth::restore(&cluster, backup, &files.path().join(PASSPHRASE_FILE));
     check_definitions(&cluster);
     check_users_and_jobs(&cluster, files.path());
-    check_tasks(&cluster, 6);
+    if format >= 5 {
+        check_tasks(&cluster, fifth::RESTORED_VOLUMES);
+        fifth::check_definitions(&cluster);
+        fifth::check_tasks(&cluster);
+    } else {
+        check_tasks(&cluster, 6);
+    }
     assert_eq!(cluster.lab.node(0).shell("ledger", "cat data/entries"), "before\n");
     fourth::check(&cluster);
 }
@@ -302,6 +381,7 @@ fn a_backup_of_format_3_is_restored() {
 
 fn restore_and_check(format: u32) -> Cluster {
     let files = unpack(format);
+    whole_state::check_backup(&files.path().join(BACKUP_FILE), PASSWORD);
     let mut cluster = Cluster::of(hosts(1, 0), VOTERS);
     let node = cluster.lab.node(0);
     let mut restore = node.command(&["restore", "--yes", "--name", &node.name]);

@@ -1,6 +1,7 @@
 //! Finds and removes the resources that a node left on the host.
 
 use crate::process::{cgroup_directories, cgroup_processes};
+use nix::sys::signal::Signal;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -41,10 +42,28 @@ impl Leftovers {
 /// Kills every process whose command line contains a path below the test directory `root`,
 /// including executors that have not joined their cgroup yet.
 pub(crate) fn kill_processes_under(root: &Path) {
-    let root_path = root.display().to_string();
-    for pid in crate::process::pids_matching(&root_path) {
-        let pid = nix::unistd::Pid::from_raw(pid);
-        let _ = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL);
+    signal_all(crate::process::pids_matching(&root.display().to_string()), Signal::SIGKILL);
+}
+
+/// Stops a node's own processes and those of its tasks.
+pub(crate) fn suspend(root: &Path, cgroup_parent: &str) {
+    signal_all(crate::process::pids_matching(&root.display().to_string()), Signal::SIGSTOP);
+    signal_all(cgroup_processes(cgroup_parent), Signal::SIGSTOP);
+}
+
+/// Kills the processes that share a mount namespace with `anchor`, which would keep its mounts alive.
+pub(crate) fn kill_namespace_of(anchor: u32) {
+    let namespace = |pid: i64| fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
+    let Some(own) = namespace(anchor.into()) else { return };
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
+    let members = pids.filter(|pid| namespace((*pid).into()).as_ref() == Some(&own));
+    signal_all(members.collect(), Signal::SIGKILL);
+}
+
+fn signal_all(pids: Vec<i32>, signal: Signal) {
+    for pid in pids {
+        let _has_exited = nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), signal);
     }
 }
 
@@ -55,10 +74,7 @@ pub(crate) fn sweep(parent: &str) {
         if pids.is_empty() {
             break;
         }
-        for pid in pids {
-            let pid = nix::unistd::Pid::from_raw(pid);
-            let _ = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL);
-        }
+        signal_all(pids, Signal::SIGKILL);
         // A killed process may be slow to exit on a busy host, so retry for up to one second.
         std::thread::sleep(std::time::Duration::from_millis(20));
     }

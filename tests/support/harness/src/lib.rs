@@ -4,6 +4,7 @@
 //! leftovers. Tests always wait for an observable condition, with a timeout.
 
 mod binary;
+mod disk;
 mod doctor;
 pub mod history;
 mod image;

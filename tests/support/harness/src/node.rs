@@ -1,6 +1,7 @@
 //! One node: a `bramble up` in a network namespace of its own.
 
-use crate::leftovers::{Leftovers, kill_processes_under, sweep};
+use crate::disk::Disk;
+use crate::leftovers::{Leftovers, kill_namespace_of, kill_processes_under, suspend, sweep};
 use crate::namespace::{anchor, within_network};
 use crate::process::cgroup_directories;
 use crate::runner::test_id;
@@ -14,6 +15,7 @@ use serde_json::Value;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tempfile::TempDir;
@@ -37,6 +39,7 @@ pub struct NodeBuilder {
     arguments: Vec<String>,
     environment: Vec<(String, PathBuf)>,
     data_dir: Option<PathBuf>,
+    disk: Option<Arc<Disk>>,
 }
 
 /// A node. When dropped, it is stopped, and everything that it made is removed.
@@ -57,6 +60,8 @@ pub struct Node {
     /// Holds the network namespace, even while bramble does not run.
     anchor: Child,
     process: Option<Child>,
+    /// Holds the data directory of a node that can boot again.
+    disk: Option<Arc<Disk>>,
 }
 
 impl NodeBuilder {
@@ -72,7 +77,7 @@ impl NodeBuilder {
         self
     }
 
-    /// Give it its own boot id, so that bramble sees [`Node::reboot`] as a boot of the host.
+    /// Gives it its own boot ID and disk, so that it can [lose power](Node::power_off) and boot again.
     pub fn own_boot(mut self) -> Self {
         self.own_boot = true;
         self
@@ -96,6 +101,11 @@ impl NodeBuilder {
         self
     }
 
+    pub(crate) fn on_disk(mut self, disk: Arc<Disk>) -> Self {
+        self.disk = Some(disk);
+        self
+    }
+
     /// Starts the node and waits until it is [up](Node::up).
     pub fn start(self) -> Node {
         let mut node = self.prepare();
@@ -110,6 +120,9 @@ impl NodeBuilder {
         require_programs(&["ip", "nft", "nsenter", "curl", "busybox"]);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let root = tempfile::tempdir().expect("a temporary directory can be made");
+        let needs_disk = self.own_boot && self.data_dir.is_none();
+        let disk = self.disk.or_else(|| needs_disk.then(|| Arc::new(Disk::create())));
+        let parent = disk.as_ref().map_or(root.path().into(), |disk| disk.mount_point());
         let anchor = anchor(self.own_boot.then(|| root.path()));
         Node {
             cgroup_parent: format!("/{}-{number}", test_id()),
@@ -117,7 +130,8 @@ impl NodeBuilder {
             role: self.role.unwrap_or_else(|| "up".into()),
             program: bramble(),
             own_boot: self.own_boot,
-            data_dir: self.data_dir.unwrap_or_else(|| root.path().join("data")),
+            data_dir: self.data_dir.unwrap_or_else(|| parent.join("data")),
+            disk,
             root,
             arguments: self.arguments,
             environment: self.environment,
@@ -283,9 +297,19 @@ impl Node {
         within(EVENTUALLY_TIMEOUT, "bramble exits", || process.try_wait().ok().flatten());
     }
 
-    /// Stop this node as a power failure does: bramble, executors and tasks end at once. What was
-    /// only in memory is lost. In a lab, cut the cable first, so that no message leaves the node.
+    /// Cuts the power: all processes end at once, and the disk loses the writes that were not synced.
+    /// In a lab, cut the cable first, so that no message leaves the node.
     pub fn power_off(&mut self) {
+        let disk = self.disk.clone().expect("the node has its own boot and disk");
+        // No process may react to the failure of its disk, and an exiting container would sync it.
+        suspend(self.root.path(), &self.cgroup_parent);
+        disk.cut_power();
+        self.kill_all();
+        disk.restore_power();
+    }
+
+    /// Ends bramble, its tasks and the node's namespaces.
+    pub(crate) fn kill_all(&mut self) {
         if let Some(mut process) = self.process.take() {
             let _ = process.kill();
             let _ = process.wait();
@@ -294,6 +318,9 @@ impl Node {
         sweep(&self.cgroup_parent);
         // A killed node leaves its gateway running.
         kill_processes_under(self.root.path());
+        if self.own_boot {
+            kill_namespace_of(self.anchor.id());
+        }
         let _ = self.anchor.kill();
         let _ = self.anchor.wait();
         let _ = std::fs::remove_dir_all(self.run_dir());

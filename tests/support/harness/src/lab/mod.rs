@@ -71,7 +71,7 @@ impl Host {
 
     /// Puts the host's data directory on a card, which must outlive the lab.
     pub fn on_card(mut self, card: &SdCard) -> Self {
-        self.builder = self.builder.data_dir(&card.mount_point().join("data"));
+        self.builder = self.builder.on_disk(card.disk.clone());
         self
     }
 
@@ -155,7 +155,7 @@ impl Lab {
         self.hosts[host].stop(Signal::SIGKILL);
     }
 
-    /// Cut the power: the host cannot send anything more.
+    /// Cuts the power: the host sends nothing more, and loses its unsynced writes.
     pub fn power_off(&mut self, host: usize) {
         self.switch.set_port(host, false);
         self.hosts[host].power_off();
@@ -256,7 +256,7 @@ impl Drop for Lab {
     fn drop(&mut self) {
         // Faster than stopping six nodes one after another; the harness removes what is left.
         for host in &mut self.hosts {
-            host.power_off();
+            host.kill_all();
         }
     }
 }

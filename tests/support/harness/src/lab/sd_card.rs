@@ -3,21 +3,21 @@
 //! `qemu-storage-daemon` throttles a file and exports it through FUSE, and a loop device is mounted
 //! from the export. Ending the daemon releases everything that waits for the card.
 
-use crate::registry::succeed;
+use crate::disk::{self, Disk, run};
 use crate::{eventually, require_programs};
-use bramble_skip::require_root;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command};
-use tempfile::TempDir;
+use std::sync::Arc;
 
 const SIZE_BYTES: u64 = 2 << 30;
 const LIMITS: &str = "x-bps-write=10000000,x-iops-write=500,x-bps-read=40000000,x-iops-read=1500";
 
 pub struct SdCard {
     daemon: Child,
-    directory: TempDir,
+    export: PathBuf,
+    pub(super) disk: Arc<Disk>,
 }
 
 /// A card completes no request until this is dropped.
@@ -26,13 +26,11 @@ pub struct Pause<'a>(&'a SdCard);
 impl SdCard {
     /// Creates and mounts an empty card.
     pub fn mount() -> Self {
-        require_root();
-        require_programs(&["qemu-storage-daemon", "mke2fs"]);
+        require_programs(&["qemu-storage-daemon"]);
         let directory = tempfile::tempdir().expect("a temporary directory");
         let [image, export] = ["image", "export"].map(|name| directory.path().join(name));
-        std::fs::File::create(&image).and_then(|file| file.set_len(SIZE_BYTES)).expect("an image");
+        disk::format(&image, SIZE_BYTES);
         std::fs::write(&export, "").expect("a mount point");
-        run("mke2fs", &["-qt", "ext4", "-E", "lazy_itable_init=0,lazy_journal_init=0"], &[&image]);
         // The host's own disk must not add to the card's delays.
         let file =
             format!("driver=file,node-name=file,cache.no-flush=on,filename={}", image.display());
@@ -43,17 +41,15 @@ impl SdCard {
             .args(["--blockdev", "driver=throttle,node-name=card,throttle-group=limits,file=file"])
             .args(["--export", &fuse])
             .spawn();
-        let card = Self { daemon: daemon.expect("the daemon starts"), directory };
+        let daemon = daemon.expect("the daemon starts");
         eventually("the export", || {
             export.metadata().ok().filter(|metadata| metadata.len() == SIZE_BYTES)
         });
-        std::fs::create_dir(card.mount_point()).expect("a mount point");
-        run("mount", &["-o", "loop"], &[&export, &card.mount_point()]);
-        card
+        Self { daemon, disk: Arc::new(Disk::mount_in(export.clone(), directory)), export }
     }
 
-    pub fn mount_point(&self) -> PathBuf {
-        self.directory.path().join("mounted")
+    fn mount_point(&self) -> PathBuf {
+        self.disk.mount_point()
     }
 
     /// Stops the card. Even buffered writes wait, as they do once the journal or the page cache is
@@ -79,16 +75,10 @@ impl Drop for Pause<'_> {
 
 impl Drop for SdCard {
     fn drop(&mut self) {
-        for path in [self.mount_point(), self.directory.path().join("export")] {
+        for path in [&self.mount_point(), &self.export] {
             let _ = Command::new("umount").arg("--lazy").arg(path).status();
         }
         let _ = self.daemon.kill();
         let _ = self.daemon.wait();
     }
-}
-
-fn run(program: &str, options: &[&str], paths: &[&Path]) {
-    let mut command = Command::new(program);
-    command.args(options).args(paths);
-    succeed(command);
 }
