@@ -5,10 +5,12 @@
 
 use crate::netns::cluster::Cluster;
 use bramble_tests::lab::Host;
-use bramble_tests::{Node, require_programs, volume_app};
+use bramble_tests::{Node, repository_path, require_programs, volume_app};
 use serde_json::json;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::process::Command;
+use std::time::UNIX_EPOCH;
 
 /// Only recent rows change and keep their padding, so that a long run fills neither the link nor the volume.
 /// A stop signals every process. Without the trap, the shell would report an interrupted check as corruption.
@@ -69,10 +71,31 @@ impl Database {
         self.cluster.lab.node(self.cluster.leader())
     }
 
+    /// Copies every node's volumes and log to a directory that outlasts the test.
+    fn keep_files(&self) -> PathBuf {
+        let time = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let kept = repository_path("target").join(format!("corrupt-{time}"));
+        for node in self.cluster.lab.all_hosts().map(|host| self.cluster.lab.node(host)) {
+            // A loop file that is being written would not be consistent.
+            let copy = "mkdir -p $1; for mounted in $2/volumes/*; do fsfreeze -f $mounted; done
+                cp -a --sparse=always $3/volumes $4 $1; for mounted in $2/volumes/*; do fsfreeze -u $mounted; done";
+            let mut command = node.inside("sh");
+            command.args(["-c", copy, "sh"]).arg(kept.join(&node.name)).arg(node.run_dir());
+            let status = command.arg(node.data_dir()).arg(&self.log).status();
+            let log = std::fs::write(kept.join(&node.name).join("bramble.log"), node.log());
+            println!("keeping the files of {}: {status:?}, {log:?}", node.name);
+        }
+        kept
+    }
+
     pub fn commits(&self) -> Vec<Commit> {
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
         let failed = Vec::from_iter(log.lines().filter(|line| line.contains("corrupt")));
-        assert!(failed.is_empty(), "a copy failed its integrity check: {failed:?}");
+        assert!(
+            failed.is_empty(),
+            "a copy failed its integrity check: {failed:?}. The nodes' files are in {}",
+            self.keep_files().display()
+        );
         let commits = log.lines().filter_map(|line| {
             let [task, a, b] = line.split(' ').collect::<Vec<_>>()[..] else { return None };
             Some((task.to_string(), [a.parse().ok()?, b.parse().ok()?]))

@@ -1,6 +1,6 @@
-//! A disconnected node still reports its own tasks.
+//! A disconnected node still runs and reports its own tasks.
 
-use crate::netns::cluster::Cluster;
+use crate::netns::cluster::{Cluster, sleep_app};
 use bramble_tests::e2e;
 use serde_json::json;
 
@@ -59,4 +59,23 @@ fn a_disconnected_node_serves_its_task_states_and_logs() {
         let errors = String::from_utf8_lossy(&exec.stderr);
         assert!(exec.status.success(), "{errors}");
     }
+}
+
+#[e2e(slots = 2, seconds = 20)]
+fn an_agent_restarts_its_tasks_after_a_power_cut_without_a_master() {
+    let mut cluster = Cluster::form(1, 1);
+    cluster.lab.node(0).succeeds(&["node", "drain", "master1"]);
+    cluster.write(&[0], "POST", "/v2/apps", &sleep_app("lonely", "77141", 2));
+    let before = cluster.lab.node(0).running("lonely", 2);
+    for host in cluster.lab.all_hosts() {
+        cluster.lab.power_off(host);
+    }
+    cluster.lab.power_on(1);
+    let restarted = cluster.wait_for_sleepers("77141", 2);
+    cluster.lab.power_on(0);
+    cluster.wait_healthy();
+    let ids =
+        |tasks: &[serde_json::Value]| Vec::from_iter(tasks.iter().map(|task| task["id"].clone()));
+    assert_eq!(ids(&cluster.lab.node(0).running("lonely", 2)), ids(&before));
+    assert_eq!(cluster.sleepers("77141"), restarted);
 }

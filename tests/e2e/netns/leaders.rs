@@ -1,8 +1,10 @@
 //! Leaders that crash or are partitioned, in one or both directions, while clients write.
 
-use crate::netns::cluster::{Cluster, REQUEST_TIMEOUT, sleep_app};
+use crate::netns::cluster::{Cluster, REQUEST_TIMEOUT, hosts, sleep_app};
 use crate::netns::consistency::assert_consistent;
 use bramble_tests::{e2e, throughout};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use std::time::Duration;
 
 /// Clients that write and read all the time.
@@ -165,4 +167,35 @@ fn slow_links_do_not_cause_repeated_elections() {
     assert!(elections <= ELECTIONS_MAX, "{elections} elections");
     clients.until_writable(clients.now());
     assert_consistent(&cluster, clients);
+}
+
+#[e2e(slots = 4, seconds = 30)]
+fn a_leader_in_its_second_term_notices_a_dead_node_without_the_agent_timeout() {
+    let hosts = hosts(3, 0).into_iter().map(|host| host.arg("--agent-timeout=1h"));
+    let mut cluster = Cluster::form_with_hosts(hosts.collect(), 3);
+    cluster.write(&[0], "POST", "/v2/apps", &sleep_app("spread", "77062", 6));
+    cluster.wait_for_sleepers("77062", 6);
+    let first = cluster.leader();
+    let paused = Pid::from_raw(cluster.lab.node(first).pid());
+    kill(paused, Signal::SIGSTOP).unwrap();
+    let second = cluster.leader_among(&others(&cluster, first));
+    kill(paused, Signal::SIGCONT).unwrap();
+    cluster.wait_healthy();
+
+    // The third master misses a write, so only the first can win the next election.
+    let third = 3 - first - second;
+    cluster.lab.cut(third);
+    cluster.write(&[second], "POST", "/v2/apps", &sleep_app("missed", "77063", 0));
+    cluster.lab.power_off(second);
+    cluster.lab.reconnect(third);
+    cluster.leader_among(&[first, third]);
+    cluster.wait_for("the dead node is unreachable", || {
+        let agents = cluster.try_get(first, "/v1/bramble/agents")?;
+        let dead = agents
+            .as_array()?
+            .iter()
+            .find(|agent| agent["name"] == *cluster.lab.node(second).name)?;
+        (dead["reachable"] == false).then_some(())
+    });
+    cluster.wait_for_sleepers("77062", 6);
 }

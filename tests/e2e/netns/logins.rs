@@ -142,3 +142,44 @@ fn a_login_covers_all_nodes_of_its_cluster() {
     cluster.wait_for("a login", || search(&cluster, &fingerprint).status.success().then_some(()));
     lists_apps(&cluster, &[]);
 }
+
+#[e2e(slots = 2, seconds = 20)]
+fn a_url_selects_the_cluster_that_responds_there() {
+    const URL: &str = "https://127.0.0.1:18080";
+    const PASSWORD: &str = "joe-password";
+    let mut cluster = Cluster::of(hosts(LAPTOP + 1, 0), 1);
+    for host in 0..2 {
+        cluster.lab.node_mut(host).up();
+        cluster.write(&[host], "POST", "/v2/apps", &sleep_app(&format!("site{host}"), "77133", 0));
+        let node = cluster.lab.node(host);
+        let added = node.bramble_with_input(&["user", "add", "joe", "view"], PASSWORD.as_bytes());
+        assert!(added.status.success(), "{added:?}");
+    }
+    let laptop = cluster.lab.node(LAPTOP);
+    let target = laptop.root().join("target");
+    let forward_to =
+        |host| fs::write(&target, cluster.lab.address(host)).expect("the file is written");
+    let mut tunnel = laptop.inside("busybox");
+    tunnel.args(["nc", "-ll", "-p", "18080", "-e", "sh", "-c", "exec busybox nc $(cat $0) 8080"]);
+    let mut tunnel = tunnel.arg(&target).spawn().expect("busybox starts");
+
+    for host in 0..2 {
+        forward_to(host);
+        let fingerprint = cluster.lab.node(host).succeeds(&["ca", "--fingerprint"]);
+        let login = ["login", URL, "--user", "joe", "--fingerprint", fingerprint.trim()];
+        cluster.wait_for("a login", || {
+            remotely(&cluster, &login, PASSWORD).status.success().then_some(())
+        });
+    }
+    for host in [0, 1, 0] {
+        forward_to(host);
+        let output = remotely(&cluster, &["--url", URL, "apps"], "");
+        assert!(
+            String::from_utf8_lossy(&output.stdout).contains(&format!("/site{host}")),
+            "{output:?}"
+        );
+    }
+    tunnel.kill().and_then(|()| tunnel.wait()).expect("the tunnel ends");
+    let output = remotely(&cluster, &["--url", URL, "apps"], "");
+    assert!(!output.status.success(), "{output:?}");
+}

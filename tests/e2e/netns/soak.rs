@@ -25,7 +25,7 @@ const SURVIVOR: usize = 0;
 /// Two rounds in each quarter that [`growth::assert_none`] compares.
 const ROUNDS_MIN: usize = 8;
 
-fn setting(name: &str) -> Option<u64> {
+pub(super) fn setting(name: &str) -> Option<u64> {
     let value = std::env::var(name).ok().filter(|value| !value.is_empty())?;
     Some(value.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
 }

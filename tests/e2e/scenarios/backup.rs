@@ -283,3 +283,43 @@ fn the_last_of_three_masters_recovers_the_cluster() {
     curl.args(["-sSf", "-H", "Content-Type: application/json", "-d", &app.to_string()]);
     stdout_of(&curl.arg("http://127.0.0.1:8082/v2/apps").output().expect("curl runs"));
 }
+
+#[e2e(seconds = 60, slots = 2)]
+fn an_automatic_backup_needs_little_memory() {
+    let mut node = Node::start();
+    // A file in place of the directory makes all backups fail, so that none delays the measured one.
+    let backups = node.data_dir().join("master/backups");
+    node.stop(Signal::SIGTERM);
+    std::fs::remove_dir_all(&backups).and_then(|()| std::fs::write(&backups, "")).unwrap();
+    node.up();
+    for version in 0..50 {
+        let env =
+            Value::from_iter((0..10).map(|key| (format!("KEY_{key}"), format!("value {version}"))));
+        let app = |number| json!({"id": format!("app-{number}"), "cmd": "true", "instances": 0, "env": env});
+        let apps = Value::from_iter((0..100).map(app)).to_string();
+        node.api("PUT", "/v2/apps?force=true", Some(&apps)).expect(200);
+    }
+    node.deployed();
+    node.stop(Signal::SIGTERM);
+    let failures = |node: &Node| node.log().matches("failed to write an automatic backup").count();
+    let before = failures(&node);
+    node.up();
+    eventually("the first attempt", || (failures(&node) > before).then_some(()));
+
+    let kibibytes = |field: &str| -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+        let value = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
+        value.trim().trim_end_matches(" kB").parse().unwrap()
+    };
+    std::fs::write(format!("/proc/{}/clear_refs", node.pid()), "5").unwrap();
+    let resting = kibibytes("VmRSS:");
+    std::fs::remove_file(&backups).unwrap();
+    put(&node, "change", b"x");
+    eventually("a backup", || {
+        let mut files = std::fs::read_dir(&backups).ok()?.flatten();
+        files.any(|file| file.path().extension().is_some()).then_some(())
+    });
+    let peak = kibibytes("VmHWM:");
+    println!("{resting} KiB at rest, {peak} KiB at the peak");
+    assert!(peak * 10 <= resting * 13, "{resting} KiB at rest, {peak} KiB at the peak");
+}

@@ -247,3 +247,19 @@ fn a_copy_that_restic_has_repaired_is_not_restored() {
     node.succeeds(&["backup", "run"]);
     node.succeeds(&["backup", "verify"]);
 }
+
+#[e2e(seconds = 20)]
+fn a_backup_without_its_state_file_is_damaged() {
+    let node = Node::start();
+    node.succeeds(&["volume", "create", "db"]);
+    create(&node, &volume_app("app", "db", "sleep 1000"));
+    let saved = node.root().join("saved");
+    for content in ["older", "newer"] {
+        node.shell("app", &format!("echo {content} > data/file"));
+        node.succeeds(&["backup", "create", "--all", text(&saved), "--unencrypted", "--pause"]);
+    }
+    sh(&saved, "rm $(ls -d bramble-* | tail -1)/cluster.backup");
+    assert!(node.fails(&["backup", "verify", "--from", text(&saved)]).contains("cluster.backup"));
+    assert!(node.fails(&["restore", "--volume", "db", text(&saved)]).contains("cluster.backup"));
+    assert_eq!(node.shell("app", "cat data/file"), "newer\n");
+}

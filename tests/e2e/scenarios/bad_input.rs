@@ -331,3 +331,15 @@ fn a_dry_run_is_performed_or_refused() {
     assert_eq!(state(), before);
     node.api("DELETE", "/v2/apps/a?dryRun=False", None).expect(200);
 }
+
+#[e2e]
+fn a_setting_that_cannot_work_is_refused() {
+    let node = Node::start();
+    let before = node.succeeds(&["settings"]);
+    for (name, value) in
+        [("webhook", "http://localhost:99999/"), ("default-network-name", "No Such")]
+    {
+        assert!(node.fails(&["settings", &format!("{name}={value}")]).contains(name));
+    }
+    assert_eq!(node.succeeds(&["settings"]), before);
+}

@@ -3,6 +3,7 @@
 use crate::scenarios::compose_files::project;
 use crate::scenarios::local_paths::{compose, error_of, started};
 use bramble_tests::{e2e, eventually, succeed};
+use std::path::Path;
 
 #[e2e]
 fn the_docker_socket_shows_no_caddy_route_without_its_authentication() {
@@ -149,4 +150,62 @@ fn the_port_of_a_running_app_cannot_be_published_again() {
         "network":"BRIDGE","portMappings":[{"containerPort":80,"hostPort":8001}]}}}"#;
     node.api("POST", "/v2/apps", Some(app)).expect(201);
     node.doctor_reports("/fourth gets the connections for /third");
+}
+
+#[e2e(seconds = 20)]
+fn a_mount_without_its_source_starts_nothing() {
+    let node = started("n1");
+    let data = node.root().join("disk/data");
+    let up = |mount: &str, source: Option<&Path>| {
+        let file = format!("services: {{db: {{image: app, init: true, volumes: [{mount}]}}}}");
+        let mut command =
+            compose(&node, &project(&node, &[("compose.yaml", &file)]), &["up", "-d"]);
+        command.envs(source.map(|path| ("DB_DIR", path)));
+        command
+    };
+    let required =
+        "{type: bind, source: '${DB_DIR}', target: /data, bind: {create_host_path: false}}";
+    assert!(error_of(up(required, Some(&data))).contains("does not exist"));
+    assert!(!data.exists());
+
+    std::fs::create_dir_all(&data).unwrap();
+    succeed(up(required, Some(&data)));
+    let task = node.running("shop/db", 1);
+    for mount in ["'${DB_DIR}:/data'", required] {
+        for source in [None, Some(Path::new(""))] {
+            assert!(error_of(up(mount, source)).contains("is empty"));
+        }
+    }
+    assert_eq!(node.running("shop/db", 1)[0]["id"], task[0]["id"]);
+
+    // The disk is missing at a later start.
+    std::fs::remove_dir_all(node.root().join("disk")).unwrap();
+    node.succeeds(&["restart", "shop/db"]);
+    eventually("the reason", || node.succeeds(&["why", "shop/db"]).find("does not exist"));
+    assert!(!data.exists());
+}
+
+#[e2e(seconds = 20)]
+fn an_unknown_key_deploys_only_by_force_and_disabled_logging_stores_nothing() {
+    let node = started("n1");
+    let deploy = |keys: &str, flags: &[&str]| {
+        let file = format!("services: {{web: {{image: app, init: true, {keys}}}}}");
+        let mut command = node.command(&[&["deploy", "--wait"], flags].concat());
+        command.current_dir(project(&node, &[("compose.yaml", &file)]));
+        command
+    };
+    for (keys, named) in [
+        ("ports: [{target: 80, published: 8000, hostip: 127.0.0.1}]", "hostip"),
+        ("volume: ['db:/d']", "volume"),
+        ("volume_driver: nfs", "volume_driver"),
+    ] {
+        assert!(error_of(deploy(keys, &[])).contains(named));
+    }
+    node.api("GET", "/v2/apps/shop/web", None).expect(404);
+    succeed(deploy("newer_key: 1", &["--force"]));
+
+    let quiet = "newer_key: 1, logging: {driver: none}, command: [sh, -c, 'echo $((6 * 7))x; touch /said; sleep 1000']";
+    succeed(deploy(&quiet.replace('$', "$$"), &[]));
+    node.shell("shop/web", "test -e /said");
+    assert_eq!(node.succeeds(&["logs", "shop/web"]), "");
 }

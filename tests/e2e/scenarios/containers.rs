@@ -315,3 +315,26 @@ fn a_leak_cannot_exceed_the_offer_and_a_lower_offer_kills_nothing() {
     node.doctor_reports("too much to be limited to 100 MiB");
     assert_eq!(node.running("large", 1)[0]["id"], large[0]["id"]);
 }
+
+#[cfg(target_arch = "x86_64")]
+#[e2e]
+fn system_calls_that_docker_denies_are_denied() {
+    bramble_tests::require_programs(&["perl"]);
+    let node = Node::start();
+    node.api("POST", "/v2/apps", Some(&app("web", "exec sleep 1000", json!({})))).expect(201);
+    // socket(AF_ALG), kcmp, pidfd_getfd, process_madvise and socket(AF_INET).
+    let perl = r#"perl -e 'for ([41,38,5],[312,1,1],[438,-1,0],[440,-1,0],[41,2,1]) {
+        my ($number, @arguments) = @$_; print syscall($number, @arguments, 0, 0, 0) < 0 ? $!+0 : "ok", " " }'"#;
+    assert_eq!(node.shell("web", perl), "1 1 1 1 ok ");
+}
+
+#[e2e(seconds = 20)]
+fn a_program_starts_with_its_cpu_limit() {
+    let node = Node::start();
+    let read = "for file in /sys/fs/cgroup/cpu.max /sys/fs/cgroup/cpu*/cpu.cfs_quota_us; do
+        [ -e $file ] && read quota _ < $file && break; done; echo $quota";
+    node.load(&BusyboxImage::new("quota", &["sh", "-c", read]));
+    for _ in 0..20 {
+        assert_eq!(node.succeeds(&["run", "--rm", "--cpus", "0.5", "quota"]), "50000\n");
+    }
+}

@@ -68,6 +68,7 @@ mod trial;
 mod uninstall;
 mod unreachable;
 mod users;
+mod volume_copies;
 mod volume_faults;
 pub mod volumes;
 mod why;

@@ -120,7 +120,7 @@ fn a_partial_backup_raises_an_alert_and_displaces_no_complete_one() {
         "--keep-weekly",
         "0",
         "--keep-monthly",
-        "0",
+        "1",
     ]);
     let snapshots = || {
         serde_json::from_str::<Vec<Value>>(&restic(
@@ -211,4 +211,18 @@ fn a_backup_keeps_the_lock_of_another_restic_on_its_host() {
     node.succeeds(&["backups", "run"]);
     assert!(is_locked());
     other.kill().and_then(|()| other.wait()).unwrap();
+}
+
+#[e2e(full, seconds = 40, slots = 2)]
+fn a_wrong_password_or_an_empty_retention_replaces_nothing() {
+    let node = Node::builder().name("first").arg("--allow-host-volumes").start();
+    schedule_locally(&node);
+    let secrets = node.succeeds(&["secret", "ls", "--json"]);
+    let error =
+        node.fails(&["backups", "schedule", "--env-file", text(&env_file(&node, "another"))]);
+    assert!(error.contains("nothing was changed") && error.contains("wrong password"), "{error}");
+    assert_eq!(node.succeeds(&["secret", "ls", "--json"]), secrets);
+    let retention = r#"{"keepDaily": 0, "keepWeekly": 0, "keepMonthly": 0}"#;
+    assert!(node.api("PATCH", SCHEDULE, Some(retention)).expect(422).body.contains("keepDaily"));
+    node.succeeds(&["backups", "run"]);
 }

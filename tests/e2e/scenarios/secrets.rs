@@ -321,3 +321,24 @@ fn containers_of_a_pod_have_their_own_secrets() {
     node.api("DELETE", "/v2/pods/vaulted", None);
     node.wait_clean();
 }
+
+#[e2e(seconds = 20)]
+fn full_secrets_do_not_keep_the_cluster_from_storing_its_own() {
+    let node = Node::start();
+    let (mut number, mut bytes) = (0, 64 * 1024);
+    while bytes > 0 {
+        let name = format!("filler-{number}");
+        let output = node.bramble_with_input(&["secret", "put", &name], &vec![b'x'; bytes]);
+        if output.status.success() { number += 1 } else { bytes /= 2 }
+    }
+    assert!(number >= 60, "{number}");
+    node.succeeds(&["user", "create", "ann", "admin", "--no-password"]);
+    eventually("HTTPS", || {
+        let mut curl = node.inside("curl");
+        curl.args(["-ksS", "https://localhost:8080/ping"])
+            .output()
+            .ok()
+            .filter(|output| output.status.success())
+    });
+    assert!(!node.log().contains("failed to issue"), "{}", node.log());
+}

@@ -1,9 +1,12 @@
-//! Recovery and cleanup after `kill -9` of each kind of process.
+//! Recovery and cleanup after a power cut, or `kill -9` of each kind of process.
 
-use bramble_tests::{Node, alive, cgroup_processes, e2e, eventually, processes_with_argument};
+use bramble_tests::{
+    BusyboxImage, Node, alive, cgroup_processes, e2e, eventually, processes_with_argument,
+};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use serde_json::Value;
+use serde_json::{Value, json};
+use std::net::TcpListener;
 use std::time::Instant;
 
 const SLEEPER: &str = r#"{"id":"sleeper","cmd":"exec sleep 100000","cpus":0.1,"mem":16,"instances":2,"backoffSeconds":0}"#;
@@ -162,19 +165,11 @@ fn down_works_when_bramble_does_not_run() {
 
 #[e2e]
 fn a_power_cut_brings_apps_back() {
-    let mut node = Node::start();
+    let mut node = Node::builder().own_boot().start();
     node.api("POST", "/v2/apps", Some(SLEEPER)).expect(201);
     let before = ids(&node.running("sleeper", 2));
-    // All processes die at once, and the run dir (a tmpfs) is lost.
-    node.stop(Signal::SIGKILL);
-    for pid in executors(&node).into_iter().chain(cgroup_processes(&node.cgroup_parent)) {
-        let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
-    }
-    eventually("all processes exit", || {
-        (executors(&node).is_empty() && cgroup_processes(&node.cgroup_parent).is_empty())
-            .then_some(())
-    });
-    std::fs::remove_dir_all(node.run_dir()).expect("the run dir can be removed");
+    node.power_off();
+    node.reboot();
     node.up();
     wait_for_replacements(&node, &before);
     node.api("DELETE", "/v2/apps/sleeper", None).expect(200);
@@ -183,7 +178,7 @@ fn a_power_cut_brings_apps_back() {
 
 #[e2e]
 fn no_acknowledged_deploy_is_lost() {
-    let mut node = Node::start();
+    let mut node = Node::builder().own_boot().start();
     let mut acknowledged = Vec::new();
     for round in 0..5 {
         for number in 0..4 {
@@ -193,7 +188,8 @@ fn no_acknowledged_deploy_is_lost() {
             node.api("POST", "/v2/apps", Some(&app)).expect(201);
             acknowledged.push(format!("/{id}"));
         }
-        node.stop(Signal::SIGKILL);
+        node.power_off();
+        node.reboot();
         node.up();
         let apps = node.get("/v2/apps");
         let app_ids: Vec<&str> = apps["apps"]
@@ -206,4 +202,36 @@ fn no_acknowledged_deploy_is_lost() {
             assert!(app_ids.contains(&id.as_str()), "{id} is lost in round {round}: {app_ids:?}");
         }
     }
+}
+
+#[e2e(seconds = 20)]
+fn the_previous_version_returns_after_a_power_cut_while_an_update_pulls_its_image() {
+    let mut node = Node::builder().own_boot().start();
+    node.load(&BusyboxImage::new("pos", &["sleep", "1000"]).file("version", b"old"));
+    let apps = |image: &str| {
+        let app = |id: &str, minimum: u8| {
+            json!({"id": id, "cpus": 0.1, "mem": 16, "container": {"docker": {"image": image}},
+                "upgradeStrategy": {"minimumHealthCapacity": minimum, "maximumOverCapacity": minimum}})
+        };
+        json!([app("stop-first", 0), app("start-first", 1)]).to_string()
+    };
+    node.api("PUT", "/v2/apps", Some(&apps("pos"))).expect(200);
+    node.deployed();
+
+    let silent_registry =
+        |node: &Node| node.in_network(|| TcpListener::bind("127.0.0.1:5000")).unwrap();
+    let registry = silent_registry(&node);
+    node.api("PUT", "/v2/apps", Some(&apps("localhost:5000/pos:2"))).expect(200);
+    for app in ["stop-first", "start-first"] {
+        eventually("the pull", || node.succeeds(&["why", app]).find("localhost:5000/pos:2"));
+    }
+    node.power_off();
+    drop(registry);
+    node.reboot();
+    let _registry = silent_registry(&node);
+    node.up();
+    for app in ["stop-first", "start-first"] {
+        assert_eq!(node.shell(app, "cat /version"), "old");
+    }
+    assert_eq!(node.get("/v2/deployments").as_array().map(Vec::len), Some(1));
 }

@@ -255,3 +255,18 @@ fn a_system_workload_does_not_run_an_image_that_outlived_its_removal() {
     node.load(&image);
     node.running("hook", 1);
 }
+
+#[e2e]
+fn a_token_is_never_replaced_and_a_role_can_be_removed() {
+    let node = Node::start();
+    node.succeeds(&["user", "create", "joe", "view", "operate:/shop", "--no-password"]);
+    let token = node.succeeds(&["user", "token", "joe", "ci"]);
+    assert!(node.fails(&["user", "token", "joe", "ci"]).contains("already has a token named ci"));
+    let mut apps = node.command(&["apps"]);
+    apps.env("BRAMBLE_URL", "http://127.0.0.1:8080").env("BRAMBLE_TOKEN", token.trim());
+    succeed(apps);
+
+    node.api("PUT", "/v1/bramble/users/joe", Some(r#"{"revoke": ["/"]}"#)).expect(200);
+    let users = node.get("/v1/bramble/users");
+    assert_eq!(users["users"][0]["rights"], serde_json::json!({"/shop": "operate"}), "{users}");
+}

@@ -11,7 +11,7 @@ use std::time::Duration;
 const MARKER: &[u8] = b"marker-of-the-file";
 
 /// Starts an app with a file in the volume `db`, which has a copy on the other of two nodes.
-fn two_copies(node: &Node, owner: &str) -> JoinedAgent {
+pub(super) fn two_copies(node: &Node, owner: &str) -> JoinedAgent {
     require_btrfs();
     let second = node.add_joined_agent(node, "second", "127.0.0.1:7443", &[]);
     node.succeeds(&["volume", "create", "db", "--size", "16M", "--copies", "2", "--node", owner]);
@@ -42,7 +42,7 @@ fn write_at(node: &Node, offset: u64, bytes: &[u8]) {
     file.write_all_at(bytes, offset).and_then(|()| file.sync_all()).unwrap();
 }
 
-fn assert_intact(node: &Node) {
+pub(super) fn assert_intact(node: &Node) {
     assert_eq!(node.shell("app", "grep -c '^marker-of-the-file$' data/file"), "5263\n");
 }
 
@@ -52,7 +52,7 @@ pub fn alert(node: &Node, kind: &str) -> Option<Value> {
 }
 
 /// Stops the second node's agent and unmounts its copy, as a reboot would.
-fn power_off(second: &mut JoinedAgent) {
+fn shut_down(second: &mut JoinedAgent) {
     second.kill();
     // Removing the directory detaches the copies of the mount in other namespaces.
     sh(&second.run_dir, "for mounted in volumes/*; do umount -l $mounted && rmdir $mounted; done");
@@ -63,7 +63,7 @@ fn a_damaged_replica_is_sent_again_before_it_takes_over() {
     let node = Node::builder().name("first").start();
     let mut second = two_copies(&node, "first");
     // The superblock is at 64 KiB.
-    power_off(&mut second);
+    shut_down(&mut second);
     eventually("the loop device is released", || {
         sh(node.root(), &format!("losetup -j '{}'", loop_file(&node).display()))
             .is_empty()
@@ -169,7 +169,7 @@ fn an_orphaned_replica_is_listed_exported_and_adopted() {
     let old = Node::builder().name("first").start();
     let mut second = two_copies(&old, "first");
     let id = old.volume("db")["id"].as_str().unwrap().to_string();
-    power_off(&mut second);
+    shut_down(&mut second);
     let mut node = Node::builder().name("new").prepare();
     sh(
         old.root(),

@@ -174,7 +174,7 @@ fn seccomp_blocks_system_calls(fixture: Fixture) -> Outcome {
     let launch = fixture.command("u", perl);
     fixture.run(launch)?;
     let out = fixture.log("u", "stdout");
-    let want = "250 1\n321 1\n135 38\n435 38\n39 ok\n";
+    let want = "250 1\n321 1\n135 1\n435 38\n39 ok\n";
     expect(out == want, format!("{out}{}", fixture.log("u", "stderr")))
 }
 

@@ -430,6 +430,10 @@ def users(page: Page, url: str) -> None:
     submit(page, {"Role": "Viewer"}, "Set role")
     rights = [user["rights"] for user in get(page, "/v1/bramble/users")["users"]]
     assert rights == [{"/": "admin"}, {"/": "view"}], rights
+    choose(row(page, "joe"), "Remove role in /…")
+    confirm(page, "other groups")
+    expect(row(page, "joe")).not_to_contain_text("Remove role")
+    assert get(page, "/v1/bramble/users")["users"][1]["rights"] == {}
     usable(page, "settings")
     choose(row(page, "joe"), "Delete…")
     confirm(page, "sessions end")

@@ -148,3 +148,22 @@ fn the_role_deploy_pulls_updates_and_rolls_back() {
     let events = node.succeeds(&["events", "--user", "ci"]);
     assert!(events.contains("deployed") && !events.contains("status 403"), "{events}");
 }
+
+#[e2e(full, seconds = 30)]
+fn only_an_update_moves_an_app_to_the_new_image_of_its_tag() {
+    let (node, _registry, image) = deployed("BRAMBLE_READY_AFTER: 0s");
+    let edit = |value: &str| {
+        let change = format!(r#"{{"env": {{"EDIT": "{value}"}}}}"#);
+        node.api("PATCH", "/v2/apps/shop/web", Some(&change)).expect(200);
+        node.deployed();
+        says(&node, "shop/web", "one");
+    };
+    let check = format!(r#"{{"images": ["{image}"], "policy": "check"}}"#);
+    node.api("POST", "/v1/bramble/pulls", Some(&check)).expect(200);
+    edit("after a check");
+    node.succeeds(&["update", "shop/web"]);
+    says(&node, "shop/web", "two");
+    assert!(node.succeeds(&["app", "history", "shop/web"]).contains(&format!("{image}: sha256:")));
+    node.succeeds(&["rollback", "shop/web", "--wait"]);
+    edit("after a rollback");
+}

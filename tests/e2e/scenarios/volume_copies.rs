@@ -1,0 +1,81 @@
+//! Snapshots and copies of a volume have exactly the data of their original.
+
+use crate::scenarios::volume_faults::{alert, assert_intact, two_copies};
+use crate::scenarios::volumes::{create, sh, snapshot_of_kind};
+use bramble_tests::{JoinedAgent, Node, e2e, eventually, require_btrfs, volume_app};
+use std::time::Duration;
+
+/// Changes a file in read-only snapshots, with `BTRFS_IOC_SUBVOL_SETFLAGS`. Its checksums remain valid.
+const FALSIFY: &str = r#"
+import fcntl, glob, os, struct
+for path in glob.glob("volumes/*/*-scheduled/file"):
+    snapshot = os.open(os.path.dirname(path), os.O_RDONLY)
+    fcntl.ioctl(snapshot, 0x4008941A, struct.pack("Q", 0))
+    times = os.stat(path)
+    with open(path, "r+") as file:
+        file.write("FALSE")
+    os.utime(path, ns=(times.st_atime_ns, times.st_mtime_ns))
+    fcntl.ioctl(snapshot, 0x4008941A, struct.pack("Q", 2))
+    print(path)
+"#;
+
+fn falsify(replica: &JoinedAgent) {
+    assert_ne!(sh(&replica.run_dir, &format!("python3 -c '{FALSIFY}'")), "");
+}
+
+#[e2e(seconds = 30)]
+fn the_original_of_a_move_is_kept_only_if_the_copy_differs() {
+    let node = Node::builder().name("first").start();
+    let second = two_copies(&node, "first");
+    falsify(&second);
+    node.succeeds(&["volume", "move", "db", "second"]);
+    let diverged = snapshot_of_kind(&node, "db", "diverged");
+    eventually("an alert", || alert(&node, "volume-diverged"));
+    node.succeeds(&["volume", "rollback", "db", &diverged]);
+    assert_intact(&node);
+    node.succeeds(&["volume", "rm", "db", "--snapshot", &diverged]);
+
+    let volume = node.replicated("db");
+    let destination = volume["replicas"][0]["host"].as_str().unwrap();
+    node.succeeds(&["volume", "move", "db", destination]);
+    assert_intact(&node);
+    eventually("the proof", || {
+        let logs = node.log() + &sh(node.root(), "cat second/log");
+        logs.find("the destination of the move has an exact copy")
+    });
+    assert_eq!(alert(&node, "volume-diverged"), None);
+}
+
+#[e2e(seconds = 30)]
+fn a_replica_that_differs_from_its_owner_is_sent_again() {
+    let mut node = Node::builder().name("first").prepare();
+    node.set_timer("volume-verification", Duration::from_secs(1));
+    node.up();
+    let second = two_copies(&node, "first");
+    falsify(&second);
+    eventually("a correct copy", || {
+        let starts = sh(&second.run_dir, "head -qc 6 volumes/*/*-scheduled/file; true");
+        (starts.contains("marker") && !starts.contains("FALSE")).then_some(())
+    });
+    node.replicated("db");
+    node.succeeds(&["volume", "failover", "db"]);
+    assert_intact(&node);
+}
+
+#[e2e(seconds = 40)]
+fn a_snapshot_has_the_whole_content_of_a_file_that_is_replaced_without_fsync() {
+    require_btrfs();
+    let node = Node::start();
+    node.succeeds(&["volume", "create", "db", "--size", "128M", "--copies", "1"]);
+    let writer = "cd data; while :; do head -c 200000 /dev/urandom > new && mv new file; done";
+    create(&node, &volume_app("app", "db", writer));
+    node.shell("app", "test -e data/file");
+    for _ in 0..60 {
+        let snapshot = node.succeeds(&["volume", "snapshot", "db"]);
+        assert_eq!(sh(&node.run_dir(), "cat volumes/*/*-manual/file | wc -c"), "200000\n");
+        node.succeeds(&["volume", "rm", "db", "--snapshot", snapshot.trim()]);
+        eventually("the deletion", || {
+            (!sh(&node.run_dir(), "ls volumes/*").contains("manual")).then_some(())
+        });
+    }
+}
