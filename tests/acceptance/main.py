@@ -21,6 +21,7 @@ import lab
 import network
 import package
 import slow
+import stored_data
 import system
 import timing
 import volumes
@@ -52,6 +53,7 @@ JOURNEYS = {
     "windows": windows.run,
     "boot": boot.run,
     "timing": timing.run,
+    "record-data": stored_data.record,
 }
 
 

@@ -9,7 +9,6 @@ use bramble_tests::{Node, repository_path, require_programs, volume_app};
 use serde_json::json;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::UNIX_EPOCH;
 
 /// Only recent rows change and keep their padding, so that a long run fills neither the link nor the volume.

@@ -11,8 +11,9 @@ const LONGER_THAN_A_LEASE: Duration = Duration::from_secs(12);
 /// An app on `host` that appends a line to its volume at each start, and fails if another task
 /// holds the volume.
 pub fn database(host: &str, marker: &str) -> String {
-    let cmd =
-        format!("flock -n data/lock sh -c 'echo started >> data/starts; exec sleep {marker}'");
+    let cmd = format!(
+        "flock -n data/lock sh -c 'echo started >> data/starts; sync data/starts data; exec sleep {marker}'"
+    );
     json!({"id": "db", "cmd": cmd, "cpus": 0.1, "mem": 16, "taskKillGracePeriodSeconds": 1,
         "constraints": [["hostname", "CLUSTER", host]],
         "container": {"type": "MESOS", "volumes": [

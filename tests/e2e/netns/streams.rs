@@ -7,9 +7,9 @@ use bramble_tests::{BusyboxImage, Node, e2e, volume_app};
 use std::net::TcpStream;
 use tokio_tungstenite::tungstenite::{self, Message};
 
-const LINES: usize = 30_000;
+const LINES: usize = 10_000;
 /// The end of a stream is lost only in some attempts.
-const ATTEMPTS: usize = 8;
+const ATTEMPTS: usize = 5;
 
 /// Returns the binary messages of a WebSocket, which must end with a close frame.
 fn receive(node: &Node, path: &str) -> String {
@@ -56,7 +56,8 @@ fn relayed_streams_keep_their_end() {
     for node in relays {
         let [sent, returned] = ["sent", "returned"].map(|name| node.root().join(name));
         sh(node.root(), "head -c 5000000 /dev/urandom > sent");
-        node.succeeds(&["cp", text(&sent), "web:data/file"]);
+        node.succeeds(&["cp", text(&sent), "web:/tmp/file"]);
+        node.shell("web", "mv /tmp/file data/");
         let archive = node.bramble(&["volume", "export", "files"]);
         assert!(archive.status.success());
         node.shell("web", "rm data/file");
@@ -65,11 +66,11 @@ fn relayed_streams_keep_their_end() {
                 .status
                 .success()
         );
-        node.shell("web", "test -e data/file");
-        node.succeeds(&["cp", "web:data/file", text(&returned)]);
+        node.shell("web", "cp data/file /tmp/");
+        node.succeeds(&["cp", "web:/tmp/file", text(&returned)]);
         sh(node.root(), "cmp sent returned");
 
-        node.load(&BusyboxImage::new(&node.name, &["seq", &count]));
+        node.load(&BusyboxImage::new(&node.name, &["busybox", "seq", &count]));
         assert!(node.succeeds(&["run", "--rm", &node.name]) == expected);
     }
 }

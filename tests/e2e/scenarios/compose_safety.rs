@@ -2,7 +2,7 @@
 
 use crate::scenarios::compose_files::project;
 use crate::scenarios::local_paths::{compose, error_of, started};
-use bramble_tests::{e2e, eventually, succeed};
+use bramble_tests::{BusyboxImage, Node, e2e, eventually, succeed};
 use std::path::Path;
 
 #[e2e]
@@ -154,7 +154,8 @@ fn the_port_of_a_running_app_cannot_be_published_again() {
 
 #[e2e(seconds = 20)]
 fn a_mount_without_its_source_starts_nothing() {
-    let node = started("n1");
+    let node = Node::builder().arg("--allow-host-volumes").start();
+    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
     let data = node.root().join("disk/data");
     let up = |mount: &str, source: Option<&Path>| {
         let file = format!("services: {{db: {{image: app, init: true, volumes: [{mount}]}}}}");
@@ -165,8 +166,8 @@ fn a_mount_without_its_source_starts_nothing() {
     };
     let required =
         "{type: bind, source: '${DB_DIR}', target: /data, bind: {create_host_path: false}}";
-    assert!(error_of(up(required, Some(&data))).contains("does not exist"));
-    assert!(!data.exists());
+    let error = error_of(up(required, Some(&data)));
+    assert!(error.contains("does not exist") && !data.exists(), "{error}");
 
     std::fs::create_dir_all(&data).unwrap();
     succeed(up(required, Some(&data)));

@@ -55,7 +55,9 @@ async fn conclude(
         tracing::info!(volume_id = %volume.id, "the destination of the move has an exact copy");
     } else if store.path_of(&snapshot).exists() || !store.is_mounted() {
         tracing::error!(volume_id = %volume.id, ?verdict, "the copy of a move is not proven equal, keeping the original");
-        let diverged = Snapshot { kind: SnapshotKind::Diverged, ..snapshot };
+        // The destination's copy keeps the old ID, and a rollback must not select it.
+        let id = store.new_snapshot(snapshot.id.epoch, SnapshotKind::Diverged).id;
+        let diverged = Snapshot { id, kind: SnapshotKind::Diverged, ..snapshot };
         store.rename(&store.path_of(&snapshot), &store.path_of(&diverged)).await?;
     }
     store.update_meta(|meta| {

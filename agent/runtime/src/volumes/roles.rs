@@ -282,6 +282,12 @@ async fn promote(
     reversion::record_start(volume, primary)?;
     owner::activate_next(volume, assignment.epoch).await?;
     volume.node.layout.mark(&volume.id)?;
+    // Other nodes have different data under these names, so none can be the parent of a transfer.
+    if store.meta().differs {
+        for snapshot in store.snapshots().into_iter().filter(Snapshot::is_scheduled) {
+            volume.delete_unless_input(snapshot).await?;
+        }
+    }
     let is_handing_over = primary.operation.as_ref().map(|operation| operation.id);
     store.update_meta(|meta| {
         if !meta.primary {

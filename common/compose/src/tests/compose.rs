@@ -156,7 +156,7 @@ fn every_supported_key_is_translated() {
             ]),
         ),
         (
-            "pull_policy: always\ntty: true\nstdin_open: true\nlogging: {driver: none}\nx-a: [1]",
+            "pull_policy: always\ntty: true\nstdin_open: true\nlogging: {driver: local}\nx-a: [1]",
             json!({ "tty": true, "container": { "docker": { "forcePullImage": true } } }),
         ),
     ] {
@@ -206,7 +206,7 @@ fn differences_from_docker_are_noted_with_their_location() {
         ("restart: 'no'", vec!["services.a.restart no", "restarts a container"]),
         ("colour: red", vec!["services.a.colour", "unknown Compose key"]),
         ("gpus: all", vec!["services.a.gpus", "/dev/dri"]),
-        ("logging: {driver: none}", vec!["services.a.logging: ignored"]),
+        ("logging: {driver: syslog}", vec!["services.a.logging: ignored"]),
         ("healthcheck: {start_interval: 1s}", vec!["services.a.healthcheck.start_interval"]),
         ("deploy: {replica: 2}", vec!["services.a.deploy.replica", "unknown Compose key"]),
         ("volumes: ['vol:/a:ro']", vec!["vol:ro", "ignored"]),

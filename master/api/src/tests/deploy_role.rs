@@ -4,7 +4,7 @@ use super::users::{node_with_users, root, with};
 use crate::testing::Node;
 use crate::testing::client::TestResponse;
 use crate::testing::state::{add_agent, running};
-use bramble_core::level::LEVEL;
+use bramble_core::level::{DEPLOY_ROLE, LEVEL};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -231,9 +231,8 @@ async fn an_administrators_app_in_the_group_can_only_be_stopped_or_replaced() {
 async fn the_role_needs_a_group_and_excludes_older_nodes() {
     let (node, _) = start(json!({"/shop": "deploy"})).await;
     assert_eq!(
-        node.store
-            .read(|state| [LEVEL - 1, LEVEL]
-                .map(|level| state.refusal_of_level("pi", level).is_some())),
+        node.store.read(|state| [DEPLOY_ROLE.first_level() - 1, DEPLOY_ROLE.first_level()]
+            .map(|level| state.refusal_of_level("pi", level).is_some())),
         [true, false]
     );
     node.edit(|state| state.agents.values_mut().for_each(|agent| agent.level -= 1));

@@ -174,7 +174,7 @@ async fn a_token_cannot_be_exchanged_for_a_longer_one_or_a_password() {
     assert!(permanent.status == 201 && permanent.json()["expiresAt"].is_null(), "{permanent:?}");
     let change = json!({"password": "other-password", "currentPassword": "first-password"});
     assert_eq!(put("whoami", change).await.status, 204);
-    assert_eq!(put("whoami/tokens/x", json!({})).await.status, 201, "API tokens stay valid");
+    assert_eq!(put("whoami/tokens/w", json!({})).await.status, 201, "API tokens stay valid");
 }
 
 #[tokio::test]

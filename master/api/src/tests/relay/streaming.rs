@@ -94,9 +94,7 @@ async fn events_arrive_as_they_happen_and_name_the_client() {
     // An endless stream does not delay the shutdown of the forwarding node.
     follower.stop.cancel();
     follower.served.await.unwrap();
-    while let Some(frame) = body.frame().await {
-        frame.unwrap();
-    }
+    assert!(body.collect().await.is_err(), "the client can tell that the stream is incomplete");
 }
 
 #[tokio::test]
