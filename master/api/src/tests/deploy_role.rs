@@ -235,7 +235,9 @@ async fn the_role_needs_a_group_and_excludes_older_nodes() {
             .map(|level| state.refusal_of_level("pi", level).is_some())),
         [true, false]
     );
-    node.edit(|state| state.agents.values_mut().for_each(|agent| agent.level -= 1));
+    node.edit(|state| {
+        state.agents.values_mut().for_each(|agent| agent.level = DEPLOY_ROLE.first_level() - 1)
+    });
     for (group, text) in [("/", "needs a group"), ("/wiki", "0.4.0 on all nodes")] {
         let response =
             root(&node, "PUT", "/v1/bramble/users/ann", &json!({"rights": {group: "deploy"}}))
