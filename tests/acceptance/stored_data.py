@@ -1,7 +1,7 @@
 """The data partition of an earlier release's node image opens on the current one.
 
-`format/N.tar.xz` has that partition, and the facts that the node reported before its power was cut. The journey
-`record-data` writes the newest archive with the previous release.
+`format/N.tar.xz` has that partition, and the facts that the node reported before its power was cut.
+The journey `record-data` writes the newest archive with the previous release.
 """
 
 import json
@@ -64,20 +64,22 @@ def record(work: pathlib.Path) -> None:
     assert client.inside("files", f"echo {workload.NOTE} | tee {notes} && sync") is not None
     (work / FACTS_FILE).write_text(json.dumps(facts(node)))
     node.cut_power()
-    run("dd", f"if={disk}", f"of={work / PARTITION_FILE}", f"skip={data_offset(disk)}B", "bs=64K", "conv=sparse")
+    run("dd", f"if={disk}", f"of={work / PARTITION_FILE}", f"skip={data_offset(disk)}B", "bs=64K",
+        "conv=sparse")
     ARCHIVE.parent.mkdir(exist_ok=True)
     run("tar", "-C", work, "--sparse", "-cJf", ARCHIVE, PARTITION_FILE, FACTS_FILE)
     step(f"{ARCHIVE} is written")
 
 
 def check(lan: Lan, disk: pathlib.Path, bramble: pathlib.Path) -> None:
-    """`disk` is freshly flashed with OPTIONS. The node cannot pull an image, because it does not trust the registry."""
+    """`disk` is freshly flashed with OPTIONS, so the node does not trust the registry and pulls nothing."""
     with tempfile.TemporaryDirectory(dir=lan.work) as name:
         files = pathlib.Path(name)
         run("tar", "-C", files, "-xJf", ARCHIVE)
         offset = data_offset(disk)
         run("fallocate", "--punch-hole", "--offset", offset, "--length", disk.stat().st_size - offset, disk)
-        run("dd", f"if={files / PARTITION_FILE}", f"of={disk}", f"seek={offset}B", "bs=64K", "conv=sparse,notrunc")
+        run("dd", f"if={files / PARTITION_FILE}", f"of={disk}", f"seek={offset}B", "bs=64K",
+            "conv=sparse,notrunc")
         recorded = json.loads((files / FACTS_FILE).read_text())
     node, client = boot(lan, disk, bramble)
     found = facts(node)
@@ -86,7 +88,7 @@ def check(lan: Lan, disk: pathlib.Path, bramble: pathlib.Path) -> None:
     workload.check_note(client)
     workload.check_key(client)
     for path in MOUNTS:
-        note = until(f"the note in {path}", lambda mounted=path: client.inside("files", f"cat {mounted}/note"))
+        note = until(f"the note in {path}", lambda at=path: client.inside("files", f"cat {at}/note"))
         assert note == f"{workload.NOTE}\n", note
     node.cut_power()
     step("the data partition of the previous release is whole")

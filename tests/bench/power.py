@@ -18,7 +18,8 @@ def create_disk(mount_point: str) -> None:
     os.makedirs(mount_point)
     with open(image, "wb") as file:
         file.truncate(SIZE_BYTES)
-    subprocess.run(["mke2fs", "-qt", "ext4", "-E", "lazy_itable_init=1,lazy_journal_init=1", image], check=True)
+    lazily = "lazy_itable_init=1,lazy_journal_init=1"
+    subprocess.run(["mke2fs", "-qt", "ext4", "-E", lazily, image], check=True)
     subprocess.run(["mount", "-o", "loop,noinit_itable", image, mount_point], check=True)
     subprocess.run(["losetup", "--direct-io=on", device_of(mount_point)], check=True)
 
