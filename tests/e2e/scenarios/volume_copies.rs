@@ -1,6 +1,6 @@
 //! Snapshots and copies of a volume have exactly the data of their original.
 
-use crate::scenarios::volume_faults::{alert, assert_intact, two_copies};
+use crate::scenarios::volume_faults::{alert, assert_intact, two_copies, with_btrfs_wrapper};
 use crate::scenarios::volumes::{create, sh, snapshot_of_kind};
 use bramble_tests::{JoinedAgent, Node, e2e, eventually, require_btrfs, volume_app};
 use std::time::Duration;
@@ -78,4 +78,43 @@ fn a_snapshot_has_the_whole_content_of_a_file_that_is_replaced_without_fsync() {
             (!sh(&node.run_dir(), "ls volumes/*").contains("manual")).then_some(())
         });
     }
+}
+
+#[e2e(seconds = 20)]
+fn a_snapshot_is_sent_once_at_a_time_and_a_slow_transfer_delays_no_other() {
+    /// Records sends that overlap. Once it is armed, the next send waits for a line in the pipe.
+    const WRAPPER: &str = r#"#!/bin/sh
+PATH=/usr/sbin:/usr/bin:/sbin:/bin
+if [ "$2" = send ]; then
+    for snapshot; do :; done
+    exec 9> "$0.${snapshot##*/}"
+    flock -n 9 || echo "$snapshot" >> "$0.overlaps"
+    if rm "$0.armed" 2>/dev/null; then read _ < "$0.pipe"; fi
+fi
+exec btrfs "$@""#;
+    require_btrfs();
+    let programs = tempfile::tempdir().unwrap();
+    let node = with_btrfs_wrapper(programs.path(), WRAPPER);
+    let replicas =
+        ["second", "third"].map(|name| node.add_joined_agent(&node, name, "127.0.0.1:7443", &[]));
+    let settings = "volume create db --size 16M --copies 3 --node first --interval 2s";
+    node.succeeds(&Vec::from_iter(settings.split(' ')));
+    create(&node, &volume_app("app", "db", "sleep 1000"));
+    node.replicated("db");
+    let wait_for_copies = |count: usize| {
+        let has_file = |replica: &&JoinedAgent| {
+            sh(&replica.run_dir, "cat volumes/*/*/file; true").contains("new")
+        };
+        eventually("the copies", || {
+            (replicas.iter().filter(has_file).count() >= count).then_some(())
+        });
+    };
+
+    sh(programs.path(), "mkfifo btrfs.pipe && touch btrfs.armed btrfs.overlaps");
+    node.shell("app", "echo new > data/file");
+    wait_for_copies(1);
+    sh(programs.path(), "echo > btrfs.pipe");
+    wait_for_copies(2);
+    node.replicated("db");
+    assert_eq!(sh(programs.path(), "cat btrfs.overlaps"), "");
 }

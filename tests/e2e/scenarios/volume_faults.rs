@@ -5,7 +5,7 @@ use crate::scenarios::volumes::{create, live_data, sh, snapshot_of_kind};
 use bramble_tests::{BusyboxImage, JoinedAgent, Node, e2e, eventually, require_btrfs, volume_app};
 use serde_json::Value;
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const MARKER: &[u8] = b"marker-of-the-file";
@@ -24,6 +24,14 @@ pub(super) fn two_copies(node: &Node, owner: &str) -> JoinedAgent {
         (node.replicated("db")["replicas"][0]["sentBytes"].as_u64() > sent).then_some(())
     });
     second
+}
+
+/// Starts the node `first`, which runs a script in `directory` instead of `btrfs`.
+pub(super) fn with_btrfs_wrapper(directory: &Path, script: &str) -> Node {
+    std::fs::write(directory.join("btrfs"), script).unwrap();
+    sh(directory, "chmod +x btrfs");
+    let path = format!("{}:{}", directory.display(), std::env::var("PATH").unwrap());
+    Node::builder().name("first").env("PATH", path.as_ref()).start()
 }
 
 fn loop_file(node: &Node) -> PathBuf {
@@ -321,10 +329,7 @@ fn a_move_survives_the_deletion_of_its_parent_snapshot() {
 PATH=/usr/sbin:/usr/bin:/sbin:/bin
 if [ "$2 $3" = "send -p" ] && rm "$0.armed" 2>/dev/null; then btrfs -q subvolume delete "$4" >&2; fi
 exec btrfs "$@""#;
-    std::fs::write(programs.path().join("btrfs"), wrapper).unwrap();
-    sh(programs.path(), "chmod +x btrfs");
-    let path = format!("{}:{}", programs.path().display(), std::env::var("PATH").unwrap());
-    let node = Node::builder().name("first").env("PATH", path.as_ref()).start();
+    let node = with_btrfs_wrapper(programs.path(), wrapper);
     let _second = two_copies(&node, "first");
     node.shell("app", "echo new > data/new");
     sh(programs.path(), "touch btrfs.armed");

@@ -81,6 +81,7 @@ async fn hash(volume: &Volume, snapshot: Snapshot) -> HashStatus {
     for _ in 0..ATTEMPTS_MAX {
         // The sender is a field of the volume, so the wait cannot fail.
         let _is_set_up = volume.applied.subscribe().wait_for(Option::is_some).await.is_ok();
+        let _no_send = volume.read_locks.for_files(snapshot).await;
         let hashed = store.disk.hash(&store.path_of(&snapshot), Pace::Background).await;
         // A snapshot that is being deleted can look empty.
         let is_deleted = store.is_mounted() && !store.snapshots().contains(&snapshot);

@@ -2,6 +2,7 @@
 
 use super::VolumeError;
 use super::headroom::Headroom;
+use super::read_locks::SendLock;
 use bramble_core::model::VolumeFormat;
 use bramble_protocol::volume::{CHUNK_BYTES_MAX, ContentHash};
 use futures_util::future::BoxFuture;
@@ -20,7 +21,7 @@ pub enum Source<'a> {
     /// A directory, as a tar archive.
     Directory(&'a Path),
     /// A snapshot, or its changes since a parent that the receiver has.
-    Snapshot { path: &'a Path, parent: Option<&'a Path> },
+    Snapshot { path: &'a Path, parent: Option<&'a Path>, lock: &'a SendLock },
 }
 
 /// How fast a copy is read.

@@ -91,7 +91,7 @@ impl Disk for HostDisk {
         Box::pin(async move {
             let program = match source {
                 Source::Directory(path) => Program::archive(path)?,
-                Source::Snapshot { path, parent } => btrfs::send(path, parent)?,
+                Source::Snapshot { path, parent, lock } => btrfs::send(path, parent)?.holding(lock),
             };
             program.send_output(&mut send, progress).await
         })

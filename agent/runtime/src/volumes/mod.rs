@@ -20,6 +20,7 @@ mod loop_device;
 mod owner;
 mod path_replacement;
 mod programs;
+mod read_locks;
 mod reader;
 mod replication;
 mod requests;

@@ -115,7 +115,7 @@ async fn operate(
                 // The live data will be deleted, so no heuristic may decide that it is unchanged.
                 volume.require_snapshot();
                 let snapshot = volume.snapshot_if_changed(epoch).await?;
-                sender.send_snapshot(snapshot, |bytes| progress.add(bytes)).await?;
+                let snapshot = sender.send_snapshot(snapshot, |bytes| progress.add(bytes)).await?;
                 handover = assignment.peer_hashes.then(|| Handover { to: to.clone(), snapshot });
             } else {
                 progress.measure(store.live()).await?;

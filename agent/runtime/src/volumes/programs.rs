@@ -2,6 +2,7 @@
 
 use super::VolumeError;
 use super::headroom::Headroom;
+use super::read_locks::SendLock;
 use bramble_net::{end_data, read_data, write_data};
 use bramble_protocol::volume::CHUNK_BYTES_MAX;
 use bramble_storage::Pacer;
@@ -45,6 +46,7 @@ pub(super) struct Program {
     tolerated: i32,
     /// The number of zero bytes with which the input must end.
     end_bytes: usize,
+    lock: Option<SendLock>,
 }
 
 /// A running program. Dropping it kills the program.
@@ -60,7 +62,7 @@ impl Program {
         let mut command = Command::new(find(name)?);
         command.args(arguments).env("LC_ALL", "C").env_remove("TAR_OPTIONS").kill_on_drop(true);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
-        Ok(Self { name, command, tolerated: 0, end_bytes: 0 })
+        Ok(Self { name, command, tolerated: 0, end_bytes: 0, lock: None })
     }
 
     /// Returns the program that writes a directory as a tar archive.
@@ -87,10 +89,16 @@ impl Program {
         self
     }
 
+    /// Holds a lock until the process has exited, even if it is killed.
+    pub fn holding(self, lock: &SendLock) -> Self {
+        Self { lock: Some(lock.clone()), ..self }
+    }
+
     fn spawn(mut self) -> Result<Running, VolumeError> {
         let mut child = self.command.spawn().map_err(VolumeError::io("run", self.name.as_ref()))?;
-        let stderr = child.stderr.take();
+        let (stderr, lock) = (child.stderr.take(), self.lock);
         let errors = tokio::spawn(async move {
+            let _until_the_pipe_closes = lock;
             let mut text = Vec::new();
             if let Some(mut stderr) = stderr {
                 // The exit code still reports the failure if its text cannot be read.

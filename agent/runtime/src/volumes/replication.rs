@@ -28,6 +28,8 @@ const EARLY_ROUND_PAUSE: Duration = Duration::from_secs(5);
 /// The first and the maximum delay before a failed transfer is repeated.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(60);
+/// A transfer waits this long for another reader of its snapshot, or for half of the interval.
+const LOCK_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// A snapshot, and the time at which it was last seen to equal the live data.
 type Round = Option<(Snapshot, Instant)>;
@@ -59,7 +61,8 @@ pub(super) async fn run(
         // The preparation sends its own rounds. The move may then wait long for the verification.
         let start = (Some(replica) == destination).then_some(prepared);
         follow(
-            Sender::new(volume, assignment.epoch, replica),
+            Sender::new(volume, assignment.epoch, replica)
+                .with_lock_timeout((interval / 2).min(LOCK_TIMEOUT_MAX)),
             *added,
             interval,
             rounds.subscribe(),
@@ -194,24 +197,26 @@ async fn follow(
             let round = *rounds.borrow_and_update();
             if let Some((snapshot, checked_at)) = round {
                 // A replica's disk can go back in time too, which an idle volume would never show.
-                if delivered == Some(snapshot)
+                if let Some(current) = delivered.filter(|delivered| *delivered >= snapshot)
                     && let Ok(Ok(theirs)) = tokio::time::timeout(interval / 2, sender.probe()).await
-                    && !theirs.contains(&snapshot)
+                    && !theirs.contains(&current)
                 {
                     delivered = None;
                 }
-                if delivered != Some(snapshot) {
+                if delivered < Some(snapshot) {
                     set_replica(volume, replica, |report| report.has_newest = false);
-                    if let Err(error) = sender.send_snapshot(snapshot, |_| {}).await {
-                        set_replica(volume, replica, |report| {
-                            report.error = Some(error.describe())
-                        });
-                        freshness.send_modify(Freshness::record_failure);
-                        sleep(delay).await;
-                        delay = (delay * 2).min(interval).min(RETRY_MAX);
-                        continue;
+                    match sender.send_snapshot(snapshot, |_| {}).await {
+                        Ok(sent) => (delivered, delay) = (Some(sent), RETRY_MIN),
+                        Err(error) => {
+                            set_replica(volume, replica, |report| {
+                                report.error = Some(error.describe())
+                            });
+                            freshness.send_modify(Freshness::record_failure);
+                            sleep(delay).await;
+                            delay = (delay * 2).min(interval).min(RETRY_MAX);
+                            continue;
+                        }
                     }
-                    (delivered, delay) = (Some(snapshot), RETRY_MIN);
                     set_replica(volume, replica, |report| {
                         (report.has_newest, report.error) = (true, None)
                     });
@@ -264,7 +269,7 @@ pub(super) async fn last_round(volume: &Volume, timeout: Duration) {
             let snapshot = volume.snapshot_if_changed(epoch).await?;
             Sender::new(volume, epoch, replica).send_snapshot(snapshot, |_| {}).await
         };
-        if !matches!(tokio::time::timeout(timeout, round).await, Ok(Ok(()))) {
+        if !matches!(tokio::time::timeout(timeout, round).await, Ok(Ok(_))) {
             set_replica(volume, replica, |report| report.in_sync = Some(false));
         }
     });

@@ -136,11 +136,14 @@ async fn export(
     temporary: &mut Option<PathBuf>,
 ) -> Result<(), VolumeError> {
     let pin = match snapshot {
-        Some(id) => Some(volume.pin_input(id).await?),
+        Some(id) => {
+            let pin = volume.pin_input(id).await?;
+            Some((volume.read_locks.for_files(pin.1).await, pin))
+        }
         None => None,
     };
     let directory = match &pin {
-        Some(pin) => volume.store.path_of(&pin.1),
+        Some((_no_send, pin)) => volume.store.path_of(&pin.1),
         None => current_data(volume, temporary).await?,
     };
     volume.store.disk.send(Source::Directory(&directory), send, &|_| {}).await

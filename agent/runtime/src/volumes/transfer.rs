@@ -4,6 +4,7 @@ use super::VolumeError;
 use super::disk::{Pace, Source};
 use super::headroom::Headroom;
 use super::programs::unless_stalled;
+use super::read_locks::SendLock;
 use super::replication::set_replica;
 use super::roles::delete_unmountable;
 use super::streams::{Incoming, Outgoing, Stream};
@@ -23,6 +24,8 @@ use std::time::Duration;
 pub(super) const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this many consecutive failures at the receiver, a snapshot is sent in full.
 const INCREMENTAL_FAILURES_MAX: u32 = 3;
+/// A sender waits at least this long for the other readers of a snapshot.
+const LOCK_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 pub(super) struct Sender<'a> {
     pub volume: &'a Volume,
@@ -31,6 +34,7 @@ pub(super) struct Sender<'a> {
     /// The newest snapshot that both nodes have, which is the parent of the next transfer.
     common: Option<Pin<'a>>,
     failures: u32,
+    lock_timeout: Duration,
 }
 
 pub(super) async fn expect_frame<T: DeserializeOwned>(
@@ -47,7 +51,13 @@ async fn await_frame<T: DeserializeOwned>(receive: &mut dyn Incoming) -> Result<
 
 impl<'a> Sender<'a> {
     pub fn new(volume: &'a Volume, epoch: u64, to: &'a AgentId) -> Self {
-        Self { volume, to, epoch, common: None, failures: 0 }
+        Self { volume, to, epoch, common: None, failures: 0, lock_timeout: LOCK_TIMEOUT_MIN }
+    }
+
+    /// Waits longer for a snapshot that is in use. Replicas that get the same snapshots need no full transfer
+    /// after a failover.
+    pub fn with_lock_timeout(self, timeout: Duration) -> Self {
+        Self { lock_timeout: timeout.max(LOCK_TIMEOUT_MIN), ..self }
     }
 
     async fn open(&self) -> Result<(Stream, Vec<Snapshot>), VolumeError> {
@@ -65,12 +75,12 @@ impl<'a> Sender<'a> {
         Ok(self.open().await?.1)
     }
 
-    /// Returns once the receiver has the snapshot on disk.
+    /// Returns once the receiver has a snapshot on disk: this one, or a newer one if it is in use for long.
     pub async fn send_snapshot(
         &mut self,
         snapshot: Snapshot,
         progress: impl Fn(u64) + Sync,
-    ) -> Result<(), VolumeError> {
+    ) -> Result<Snapshot, VolumeError> {
         let _also_between_attempts = self.volume.pin(snapshot);
         let sent = self.try_snapshot(snapshot, &progress).await;
         // A pin does not stop a deletion that has begun, or one that frees space for the tasks.
@@ -87,20 +97,37 @@ impl<'a> Sender<'a> {
         &mut self,
         snapshot: Snapshot,
         progress: impl Fn(u64) + Sync,
-    ) -> Result<(), VolumeError> {
-        let (store, pin) = (&self.volume.store, self.volume.pin(snapshot));
-        let (stream, theirs) = self.open().await?;
+    ) -> Result<Snapshot, VolumeError> {
+        let (store, mut pin) = (&self.volume.store, self.volume.pin(snapshot));
+        let ((mut send, mut receive), theirs) = self.open().await?;
         if !theirs.contains(&snapshot) {
             let mut own = store.snapshots().into_iter().rev().filter(Snapshot::is_scheduled);
             self.common = own.find(|id| theirs.contains(id)).map(|id| self.volume.pin(id));
             let parent = self.common.as_ref().filter(|_| self.failures < INCREMENTAL_FAILURES_MAX);
             let parent = parent.map(|parent| store.path_of(&parent.1));
-            let source =
-                Source::Snapshot { path: &store.path_of(&snapshot), parent: parent.as_deref() };
-            self.send(Transfer::Snapshot(snapshot), source, stream, progress).await?;
+            let lock = self.lock(&mut pin).await?;
+            let source = Source::Snapshot {
+                path: &store.path_of(&pin.1),
+                parent: parent.as_deref(),
+                lock: &lock,
+            };
+            let sent = self.write(Transfer::Snapshot(pin.1), source, &mut send, progress).await?;
+            drop((lock, send));
+            self.conclude(sent, expect_frame(&mut *receive).await?)?;
         }
-        self.common = Some(pin);
-        Ok(())
+        Ok(self.common.insert(pin).1)
+    }
+
+    /// Locks the pinned snapshot. One slow replica must not delay the others, so it may replace it with a new one.
+    async fn lock(&self, pin: &mut Pin<'a>) -> Result<SendLock, VolumeError> {
+        loop {
+            let locking = self.volume.read_locks.for_send(pin.1);
+            if let Ok(lock) = tokio::time::timeout(self.lock_timeout, locking).await {
+                return Ok(lock);
+            }
+            self.volume.require_snapshot();
+            *pin = self.volume.pin(self.volume.snapshot_if_changed(self.epoch).await?);
+        }
     }
 
     /// Returns once the receiver has a copy of a plain volume on disk, and has compared it if `is_hashed`.
@@ -109,41 +136,47 @@ impl<'a> Sender<'a> {
         is_hashed: bool,
         progress: impl Fn(u64) + Sync,
     ) -> Result<(), VolumeError> {
-        let (stream, live) = (self.open().await?.0, self.volume.store.live());
+        let ((mut send, mut receive), live) = (self.open().await?.0, self.volume.store.live());
         let transfer = if is_hashed { Transfer::HashedDirectory } else { Transfer::Directory };
-        self.send(transfer, Source::Directory(&live), stream, progress).await
+        let sent = self.write(transfer, Source::Directory(&live), &mut send, progress).await?;
+        let outcome = if is_hashed && sent.is_ok() {
+            let hash = self.volume.store.disk.hash(&live, Pace::Full).await?;
+            let _outcome_has_the_reason = unless_stalled(write_frame(&mut send, &hash)).await;
+            await_frame(&mut *receive).await?
+        } else {
+            drop(send);
+            expect_frame(&mut *receive).await?
+        };
+        self.conclude(sent, outcome)
     }
 
-    async fn send(
-        &mut self,
+    /// Returns the inner error if the stream has ended early. The receiver's outcome then has the reason.
+    async fn write(
+        &self,
         transfer: Transfer,
         source: Source<'_>,
-        (mut send, mut receive): Stream,
+        send: &mut impl Outgoing,
         progress: impl Fn(u64) + Sync,
-    ) -> Result<(), VolumeError> {
-        unless_stalled(write_frame(&mut send, &transfer)).await?;
+    ) -> Result<Result<(), VolumeError>, VolumeError> {
+        unless_stalled(write_frame(send, &transfer)).await?;
         let sent_bytes = AtomicU64::new(0);
         let count = |bytes| {
             sent_bytes.fetch_add(bytes, Ordering::Relaxed);
             progress(bytes);
         };
-        let sent = self.volume.store.disk.send(source, &mut send, &count).await;
+        let sent = self.volume.store.disk.send(source, send, &count).await;
         set_replica(self.volume, self.to, |report| report.sent_bytes += sent_bytes.into_inner());
-        // A receiver that fails stops the stream, and its outcome has the reason.
-        if let Err(error @ (VolumeError::Program { .. } | VolumeError::Io { .. })) = sent {
-            return Err(error);
+        match sent {
+            Err(error @ (VolumeError::Program { .. } | VolumeError::Io { .. })) => Err(error),
+            sent => Ok(sent),
         }
-        let outcome: VolumeOutcome = match (transfer, source) {
-            (Transfer::HashedDirectory, Source::Directory(original)) if sent.is_ok() => {
-                let hash = self.volume.store.disk.hash(original, Pace::Full).await?;
-                let _outcome_has_the_reason = unless_stalled(write_frame(&mut send, &hash)).await;
-                await_frame(&mut *receive).await?
-            }
-            _ => {
-                drop(send);
-                expect_frame(&mut *receive).await?
-            }
-        };
+    }
+
+    fn conclude(
+        &mut self,
+        sent: Result<(), VolumeError>,
+        outcome: VolumeOutcome,
+    ) -> Result<(), VolumeError> {
         self.failures = match outcome {
             Ok(_) => 0,
             Err(_) => (self.failures + 1) % (INCREMENTAL_FAILURES_MAX + 1),

@@ -1,6 +1,7 @@
 //! The in-memory state of one volume, which its worker and the request handlers share.
 
 use super::freshness::Freshness;
+use super::read_locks::ReadLocks;
 use super::store::Store;
 use super::streams::Stream;
 use super::{Node, VolumeError};
@@ -57,6 +58,7 @@ pub(super) struct Volume {
     /// How current each replica is, by epoch and [`Primary::replicas`] entry. This outlasts
     /// a change of the assignment, which must not postpone the moment at which a replica is stale.
     pub freshness: Mutex<BTreeMap<(u64, u64, AgentId), watch::Sender<Freshness>>>,
+    pub read_locks: ReadLocks,
     pins: Mutex<Vec<(Snapshot, Purpose)>>,
 }
 
@@ -113,6 +115,7 @@ impl Volume {
             hashed: watch::Sender::default(),
             last_round: Mutex::default(),
             freshness: Mutex::default(),
+            read_locks: ReadLocks::default(),
             pins: Mutex::default(),
         }
     }

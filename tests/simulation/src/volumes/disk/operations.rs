@@ -190,7 +190,7 @@ impl Disk for VolumeDisk {
         Box::pin(async move {
             let (path, parent, ms_max) = match source {
                 Source::Directory(path) => (path, None, ARCHIVE_MS),
-                Source::Snapshot { path, parent } => (path, parent, SNAPSHOT_MS),
+                Source::Snapshot { path, parent, .. } => (path, parent, SNAPSHOT_MS),
             };
             let (content, opened) = (read(path)?, File::open(path).map_err(failed("open"))?);
             let parent = parent
