@@ -3,6 +3,7 @@
 use crate::scenarios::compose_files::project;
 use crate::scenarios::local_paths::{compose, error_of, started};
 use bramble_tests::{BusyboxImage, Node, e2e, eventually, succeed};
+use std::net::TcpListener;
 use std::path::Path;
 
 #[e2e]
@@ -209,4 +210,32 @@ fn an_unknown_key_deploys_only_by_force_and_disabled_logging_stores_nothing() {
     succeed(deploy(&quiet.replace('$', "$$"), &[]));
     node.shell("shop/web", "test -e /said");
     assert_eq!(node.succeeds(&["logs", "shop/web"]), "");
+}
+
+#[e2e(seconds = 20)]
+fn a_start_and_a_rollback_skip_the_images_that_have_never_arrived() {
+    let node = started("n1");
+    let _silent_registry = node.in_network(|| TcpListener::bind("127.0.0.1:5000")).unwrap();
+    let deploy = |image: &str| {
+        let file = format!(
+            "{{services: {{db: {{image: '{image}', init: true, volumes: ['data:/d']}}}}, volumes: {{data: {{}}}}}}"
+        );
+        let directory = project(&node, &[("compose.yaml", &file)]);
+        node.succeeds(&["deploy", "--force", directory.to_str().unwrap()]);
+        directory
+    };
+    let directory = deploy("app");
+    node.deployed();
+    node.shell("shop/db", "echo kept > /d/f");
+    for image in ["localhost:5000/db:2", "localhost:5000/db:3"] {
+        deploy(image);
+        eventually("the pull", || node.succeeds(&["why", "shop/db"]).find(image));
+    }
+    node.succeeds(&["stop", "shop", "--force", "--wait"]);
+    node.succeeds(&["start", "shop"]);
+    assert_eq!(node.shell("shop/db", "cat /d/f"), "kept\n");
+
+    succeed(compose(&node, &directory, &["rollback", "--force"]));
+    node.deployed();
+    assert_eq!(node.get("/v2/apps/shop/db")["app"]["container"]["docker"]["image"], "app");
 }

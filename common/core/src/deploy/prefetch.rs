@@ -90,7 +90,7 @@ fn version_to_keep(
     })
 }
 
-/// Returns the moves that replace lost instances of the stable version.
+/// Returns the moves that maintain the instance count of the stable version.
 pub(super) fn moves(
     state: &State,
     record: &AppRecord,
@@ -99,7 +99,8 @@ pub(super) fn moves(
 ) -> Moves {
     let Some(app) = record.at_version(stable.version) else { return Moves::default() };
     let app = App { instances: stable.instances, ..app.clone() };
-    Moves { add_stable: scale::to_count(state, &app, sets).add, ..Moves::default() }
+    let Moves { add, stop, .. } = scale::to_count(state, &app, sets);
+    Moves { add_stable: add, stop, ..Moves::default() }
 }
 
 /// Returns the images of an app, or of a pod's containers.

@@ -94,8 +94,9 @@ pub enum CopyPurpose {
     Spare,
 }
 
-/// Returns an app's images, including those with its files.
+/// Returns the images with which a lost task of an app is replaced, including those with its files.
 pub(crate) fn needed_images(state: &State, app: &App) -> Vec<ImagePull> {
+    let app = state.runs_until_pulled(&app.id).unwrap_or(app);
     let files = app.files_images().map(|name| ImagePull::loaded(state, name));
     image_pulls(state, app).into_iter().chain(files).collect()
 }

@@ -214,6 +214,13 @@ impl State {
         of_rollout.or_else(|| self.deployments.values().find_map(|d| d.awaits_images(app_id)))
     }
 
+    /// Returns the version that an app launches because the images of its current one have never arrived.
+    pub fn runs_until_pulled(&self, app_id: &AppId) -> Option<&App> {
+        let record = self.apps.get(app_id)?;
+        let of_update = self.deployments.values().find_map(|d| d.awaits_images(app_id));
+        record.at_version(of_update.or(record.stopped_during_pull)?.version)
+    }
+
     /// Returns the launch delay of an app's [`State::stable_version`].
     pub(crate) fn stable_delay_mut(&mut self, app_id: &AppId) -> Option<&mut LaunchDelay> {
         let has_one = |deployment: &&mut Arc<Deployment>| {

@@ -193,6 +193,9 @@ pub struct AppRecord {
     /// lifecycle records it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_task: Option<(super::TaskId, AgentId)>,
+    /// The version that ran when the app was stopped, if its update was still pulling images.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped_during_pull: Option<super::StableVersion>,
 }
 
 /// A record in an app's audit log: a user action or an autoscaling event.

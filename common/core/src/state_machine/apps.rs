@@ -3,7 +3,9 @@
 use super::deployments::DEPLOYMENTS_MAX;
 use super::draft::{Draft, draft};
 use super::projects::{self, ProjectDeployment};
-use super::{groups, images, instances, retention, rollouts, scaling, scope, service_ports};
+use super::{
+    groups, image_waits, images, instances, retention, rollouts, scaling, scope, service_ports,
+};
 use crate::command::{AppChange, GroupChange, Rejection};
 use crate::deploy;
 use crate::event::Event;
@@ -65,7 +67,7 @@ pub(super) fn deploy_change(
     request: &ChangeRequest<'_>,
 ) -> Result<(Time, Vec<Event>), Rejection> {
     let id = request.deployment_id;
-    let draft = resolved_draft(
+    let mut draft = resolved_draft(
         state,
         request.groups,
         request.apps,
@@ -90,8 +92,11 @@ pub(super) fn deploy_change(
     if state.deployments.len() - locks.len() >= DEPLOYMENTS_MAX as usize {
         return Err(Rejection::DeploymentsFull { max: DEPLOYMENTS_MAX });
     }
-    let deployment = deployment(state, id, &draft, request.rollback_of.clone())?;
+    let waits = image_waits::inherited(state, &draft, &locks);
+    draft.restarts.extend(image_waits::resumed(&waits).map(|(id, _)| id.clone()));
+    let mut deployment = deployment(state, id, &draft, request.rollback_of.clone())?;
     // Nothing below this point can fail.
+    projects::record_failures(state, &draft);
     let is_untrusted = |id: &&AppId| {
         state.supports(level::TRUSTED_VERSIONS)
             && state.rollout(id).is_some_and(|rollout| !rollout.is_trusted())
@@ -103,7 +108,6 @@ pub(super) fn deploy_change(
             events.push(cancellation_event(id, deployment, request.rollback_of.as_ref()));
         }
     }
-    projects::record_failures(state, &draft);
     let images = projects::images_before(state, &draft);
     groups::record_history(state, &draft, &changed);
     groups::put(state, draft.groups);
@@ -115,6 +119,7 @@ pub(super) fn deploy_change(
         }
     }
     projects::follow(state, &images, request.project);
+    image_waits::hand_over(state, &mut deployment, &touched, &waits);
     let (version, deployment) = (deployment.version, Arc::new(deployment));
     events.push(Event::DeploymentStarted {
         id: id.clone(),
@@ -339,7 +344,7 @@ fn health_check_count(app: &App) -> u32 {
 fn used_versions(state: &State, id: &AppId) -> BTreeSet<Time> {
     let rollouts = state.deployments.values().filter_map(|deployment| deployment.rollouts.get(id));
     let running = state.instances_of(id).flat_map(|i| [i.version, i.assigned_version()]);
-    let stable = state.stable_version(id).map(|stable| stable.version);
+    let stable = state.runs_until_pulled(id).map(|app| app.version);
     running.chain(rollouts.map(|rollout| rollout.stable)).chain(stable).collect()
 }
 

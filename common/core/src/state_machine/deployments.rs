@@ -5,7 +5,7 @@ use crate::command::Rejection;
 use crate::event::Event;
 use crate::level;
 use crate::model::{
-    ActionKind, AppId, Deployment, DeploymentAction, DeploymentId, ImageWait, LaunchDelay, State,
+    ActionKind, AppId, Deployment, DeploymentAction, DeploymentId, LaunchDelay, State,
 };
 use std::sync::Arc;
 
@@ -82,24 +82,6 @@ fn mark_known_good<'a>(state: &mut State, apps: impl Iterator<Item = &'a AppId>)
             record.known_good.insert(record.app.last_config_change);
         }
     }
-}
-
-/// Records that an app's update waits for its images, or that it no longer does. A wait begins only once.
-pub(super) fn await_images(
-    state: &mut State,
-    id: &DeploymentId,
-    app_id: &AppId,
-    wait: ImageWait,
-) -> Result<Vec<Event>, Rejection> {
-    let deployment =
-        state.deployments.get_mut(id).ok_or_else(|| Rejection::DeploymentUnknown(id.clone()))?;
-    let restarts =
-        |action: &DeploymentAction| action.kind == ActionKind::Restart && action.app_id == *app_id;
-    let is_new = wait == ImageWait::Done || !deployment.image_waits.contains_key(app_id);
-    if is_new && deployment.current_actions().iter().any(restarts) {
-        Arc::make_mut(deployment).image_waits.insert(app_id.clone(), wait);
-    }
-    Ok(Vec::new())
 }
 
 pub(super) fn cancel(state: &mut State, id: &DeploymentId) -> Result<Vec<Event>, Rejection> {

@@ -17,6 +17,7 @@ mod drain;
 mod framework_tasks;
 mod frameworks;
 mod groups;
+mod image_waits;
 mod images;
 mod instances;
 mod jobs;
@@ -161,9 +162,7 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::PutSecret { name, key_id, value, is_internal } => {
             secrets::put(state, name, key_id, value, *is_internal)
         }
-        Command::AwaitImages { id, app_id, wait } => {
-            deployments::await_images(state, id, app_id, *wait)
-        }
+        Command::AwaitImages { id, app_id, wait } => image_waits::record(state, id, app_id, *wait),
         Command::RecordChecks { digests } => Ok(images::record_checks(state, digests)),
         Command::RemoveSecret { name } => secrets::remove(state, name),
         Command::Deactivate { ids } => Ok(unreachable::deactivate(state, ids)),

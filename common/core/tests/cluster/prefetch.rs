@@ -1,7 +1,7 @@
 //! Tests of the image pulls that precede an update.
 
 use crate::harness::{TestCluster, agent, app};
-use bramble_core::command::Command;
+use bramble_core::command::{AppChange, Command};
 use bramble_core::deploy::{needs_prefetch, prefetch_agents};
 use bramble_core::model::*;
 
@@ -78,4 +78,60 @@ fn failures_delay_the_next_attempt_and_move_it_to_another_agent() {
     assert_ne!(second, first);
     (0..5).for_each(|_| fail(&mut cluster, &second, current));
     assert_eq!(target(&cluster).len(), 1, "an image that no agent can pull must keep the old task");
+}
+
+/// Records a wait of the only deployment, as the leader does.
+fn record_wait(cluster: &mut TestCluster, wait: fn(StableVersion) -> ImageWait) {
+    let deployment = cluster.state.deployments.values().next().expect("a deployment").clone();
+    let stable = needs_prefetch(&deployment, &cluster.state).next().expect("a pull").stable;
+    let (id, app_id) = (deployment.id.clone(), AppId::new("/a"));
+    cluster.must(Command::AwaitImages { id, app_id, wait: wait(stable) });
+}
+
+/// Forces a change of the app, and returns the images of its tasks once they have settled.
+fn images_after(cluster: &mut TestCluster, change: impl FnOnce(&mut App)) -> Vec<String> {
+    let mut app = App::clone(&cluster.stored("/a").app);
+    change(&mut app);
+    cluster.change(vec![AppChange::Update(app)], true).expect("a valid change");
+    images(cluster)
+}
+
+fn images(cluster: &mut TestCluster) -> Vec<String> {
+    for _ in 0..8 {
+        cluster.settle();
+        cluster.place();
+        cluster.obey();
+    }
+    let running = cluster.instances("/a").into_iter().filter(|instance| instance.task.is_some());
+    running.flat_map(|instance| cluster.state.app_of(instance).expect("its app").images()).collect()
+}
+
+fn use_image(app: &mut App, image: &str) {
+    app.container = version(image, false, 0).container;
+}
+
+#[test]
+fn forced_changes_keep_the_previous_version_until_the_new_image_has_arrived() {
+    let mut cluster = updating_to(version("web:2", false, 0));
+    record_wait(&mut cluster, ImageWait::Pulling);
+    assert_eq!(images_after(&mut cluster, |_| {}), ["web:1"]);
+    assert_eq!(images_after(&mut cluster, |app| app.instances = 2), ["web:1", "web:1"]);
+    assert_eq!(images_after(&mut cluster, |app| app.instances = 1), ["web:1"]);
+    assert_eq!(images_after(&mut cluster, |app| use_image(app, "web:3")), ["web:1"]);
+    assert!(images_after(&mut cluster, |app| app.instances = 0).is_empty());
+    assert_eq!(images_after(&mut cluster, |app| app.instances = 1), ["web:1"]);
+
+    record_wait(&mut cluster, |_| ImageWait::Done);
+    assert_eq!(images(&mut cluster), ["web:3"]);
+    assert!(images_after(&mut cluster, |app| app.instances = 0).is_empty());
+    assert_eq!(images_after(&mut cluster, |app| app.instances = 1), ["web:3"]);
+}
+
+#[test]
+fn an_app_that_is_changed_while_it_is_stopped_starts_with_that_change() {
+    let mut cluster = updating_to(version("web:2", false, 0));
+    record_wait(&mut cluster, ImageWait::Pulling);
+    images_after(&mut cluster, |app| app.instances = 0);
+    images_after(&mut cluster, |app| use_image(app, "web:3"));
+    assert_eq!(images_after(&mut cluster, |app| app.instances = 1), ["web:3"]);
 }

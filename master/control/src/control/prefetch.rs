@@ -64,7 +64,7 @@ impl Pending {
             }
             _ => None,
         };
-        app_id.is_some_and(|id| self.apps.contains(id))
+        app_id.is_some_and(|id| self.apps.contains(id) && state.runs_until_pulled(id).is_none())
     }
 }
 

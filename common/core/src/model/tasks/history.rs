@@ -74,6 +74,7 @@ impl AppRecord {
             first_pulls: BTreeMap::new(),
             updates: <_>::default(),
             last_task: None,
+            stopped_during_pull: None,
         }
     }
 

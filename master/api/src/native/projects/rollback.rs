@@ -88,6 +88,7 @@ fn migrated_app(
 ) -> Option<AppId> {
     let mut digests = state.projects.get(group)?.revisions.last()?.images.clone();
     for app in state.services_of(group) {
+        let app = state.runs_until_pulled(&app.id).unwrap_or(app);
         latest.add(app);
         digests.extend(state.pinned_image(app).map(|image| (app.id.clone(), image)));
     }
