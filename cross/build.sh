@@ -43,5 +43,5 @@ fi
 release_environment "$profile"
 "${cargo[@]}" build --profile "$profile" --locked \
     ${JOBS:+-j "$JOBS"} --target "$triple" "${packages[@]}" \
-    "${binaries[@]/#/--bin=}" ${sources[@]+"${sources[@]}"} >&2
+    "${binaries[@]/#/--bin=}" "${build_options[@]}" >&2
 printf "${CARGO_TARGET_DIR:-target}/$triple/$profile/%s\n" "${binaries[@]}"

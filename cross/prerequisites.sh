@@ -24,14 +24,21 @@ need_pip() {
 }
 
 export PATH="$HOME/.cargo/bin:/usr/sbin:/sbin:$PATH"
-rust_least=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$(dirname "$0")/../Cargo.toml")
-rust_here=$(cargo --version 2>/dev/null | cut -d' ' -f2 || true)
-if [[ $(printf '%s\n' "$rust_least" "${rust_here:-0}" | sort -V | head -n 1) != "$rust_least" ]]; then
-    echo "bramble requires Rust $rust_least or newer; installed version: ${rust_here:-none}." >&2
-    echo "Install Rust with rustup (see the Rust project's install page), then run this again." >&2
+top=$(dirname "$0")/..
+# need_version NAME MINIMUM INSTALLED ADVICE: Debian's packages of these are too old.
+need_version() {
+    [[ $(printf '%s\n' "$2" "${3:-0}" | sort -V | head -n 1) != "$2" ]] || return 0
+    echo "bramble requires $1 $2 or newer; installed version: ${3:-none}." >&2
+    echo "$4, then run this again." >&2
     exit 1
-fi
+}
+need_version Rust "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$top/Cargo.toml")" \
+    "$(cargo --version 2>/dev/null | cut -d' ' -f2)" "Install Rust with rustup (see the Rust project's install page)"
 case $purpose in
+test-ci | test-full | lint | bench | screenshots)
+    need_version Node.js "$(sed -n 's/.*"node": ">=\(.*\)"/\1/p' "$top/tests/lint/package.json")" \
+        "$(node --version 2>/dev/null | tr -d v)" "Install Node.js with npm (see the Node.js download page)"
+    ;;&
 bench | screenshots)
     if [[ $(id -u) -ne 0 ]] && ! command -v sudo >/dev/null; then
         echo "Containers need root: run this as root, or install sudo." >&2
@@ -105,8 +112,6 @@ test)
     need setfattr attr "extended attributes in volumes"
     ;;
 test-ci | test-full)
-    need node nodejs "runs a third-party client"
-    need npm npm "installs a third-party client for the tests"
     need_pip "installs a third-party client for the tests"
     need chromium chromium "a browser for the web UI tests"
     ;;&
@@ -140,7 +145,6 @@ test-full)
 bench | screenshots)
     need chromium chromium "shows the web UI"
     need_pip "installs the browser's driver"
-    need npm npm "installs the browser's driver"
     need btrfs btrfs-progs "stores replicated volumes"
     ;;&
 screenshots)
@@ -174,7 +178,6 @@ fresh)
 lint)
     need shellcheck shellcheck "lints shell scripts"
     need_pip "installs the Python linter"
-    need tsc node-typescript "type-checks the web UI's script"
     ;;
 acceptance)
     need python3 python3 "runs the journeys"

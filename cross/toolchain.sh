@@ -3,7 +3,7 @@
 #
 #   toolchain TARGET      "" (this machine) | aarch64 | armv7 | x86_64
 #
-# Sets `triple`, `cargo` (the command) and `sources` (options of its build), and exports the rest.
+# Sets `triple`, `cargo` (the command) and `build_options` (options of its build), and exports the rest.
 # `cross/prerequisites.sh cross-TARGET` installs the prerequisites for a target.
 #
 # There are three cross toolchains; CROSS_WITH=rustup|debian|zig forces one:
@@ -87,6 +87,8 @@ debian_toolchain() {
         cross/foreign.sh "$architecture" "$sysroot" \
             "libstd-rust-web-dev=$version" libseccomp-dev || return
         export RUSTC=/usr/bin/rustc
+        # Debian's compiler is a few releases behind. It fails only on a feature that it really lacks.
+        build_options+=(--ignore-rust-version)
         # These flags do not apply to build scripts and macros, which are compiled for the host.
         RUSTFLAGS="--sysroot=$sysroot/usr $RUSTFLAGS"
     fi
@@ -159,7 +161,7 @@ patched_sources() {
     local directory
     directory=$(directory_of_target)/patched
     cross/patched.sh "$directory" || return
-    sources=(
+    build_options=(
         --config 'source.crates-io.replace-with="patched"'
         --config "source.patched.directory='$directory'"
         --config "build.build-dir='$directory-build'"
@@ -168,7 +170,7 @@ patched_sources() {
 
 toolchain() {
     local architecture gnu
-    sources=()
+    build_options=()
     if [[ -z ${1:-} ]]; then
         native_toolchain
         return

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Run a command in this repository on a fresh Debian that has only git, make and this host's Rust.
+# Run a command in this repository on a fresh Debian that has only git, make and this host's Rust and Node.js.
 # This finds prerequisites that a new contributor would be missing.
 #
 #   tests/fresh.sh COMMAND...
@@ -22,6 +22,11 @@ inside() {
         mkdir -p "$directory" "$root$directory"
         mount --bind "$directory" "$root$directory"
     done
+    if command -v node >/dev/null; then
+        install "$(node --print process.execPath)" "$root/usr/local/bin/node"
+        cp -a "$(npm root --global)/npm" "$root/usr/local/lib/npm"
+        ln -s ../lib/npm/bin/npm-cli.js "$root/usr/local/bin/npm"
+    fi
     cp /etc/hosts /etc/resolv.conf "$root/etc/"
     # Copy the host's trusted CAs, because packages may come through a private cache.
     rm -r "$root/etc/ssl/certs"

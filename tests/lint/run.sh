@@ -4,11 +4,13 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 cross/prerequisites.sh lint
 place=${CARGO_TARGET_DIR:-target}/lint
-wanted=$(sha256sum < tests/lint/requirements.txt)
+wanted=$(cat tests/lint/requirements.txt tests/lint/package*.json | sha256sum)
 if [[ ! -e $place/pins || $(< "$place/pins") != "$wanted" ]]; then
     rm -rf "$place"
     python3 -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: \
         --require-hashes --target "$place" --requirement tests/lint/requirements.txt
+    cp tests/lint/package*.json "$place"
+    npm ci --prefix "$place" --silent --ignore-scripts --no-audit --no-fund --no-update-notifier
     echo "$wanted" > "$place/pins"
 fi
 # By their first line: some have no ending.
@@ -17,7 +19,7 @@ mapfile -t shell < <(find . \( -name target -o -name .git \) -prune -o -type f -
 [[ ${#shell[@]} -gt 20 ]] || { echo "tests/lint: found only ${#shell[@]} shell scripts" >&2; exit 1; }
 shellcheck -x "${shell[@]}"
 "$place/bin/ruff" check --quiet --config tests/lint/ruff.toml tests examples cross
-tsc --noEmit --allowJs --checkJs --strict --noUnusedLocals --noImplicitReturns --target es2022 \
-    --module es2022 --moduleResolution node --lib es2022,dom,dom.iterable master/ui/assets/*.js
+"$place/node_modules/.bin/tsc" --noEmit --allowJs --checkJs --strict --noUnusedLocals --noImplicitReturns \
+    --target es2022 --module es2022 --lib es2022,dom master/ui/assets/*.js
 python3 tests/lint/rust_version.py
 echo "lint: ${#shell[@]} shell scripts, all of Python and the page's script are in order"

@@ -60,7 +60,7 @@ impl Budget {
     /// Deducts bytes from the budget. Call this before writing them.
     pub(crate) fn take(&self, bytes: u64) -> Result<(), BudgetError> {
         self.remaining
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| {
                 remaining.checked_sub(bytes)
             })
             .map(drop)

@@ -108,7 +108,7 @@ impl HostMonitor {
         let mut configuration = Vec::new();
         let mut reported = Vec::new();
         let disk = pressure::describe_disk(&self.sysfs, &self.data_dir);
-        for pass in 0_u64.. {
+        for pass in 0..u64::MAX {
             if pass % SLOW_PASSES == 0 {
                 configuration = wifi_alerts(&self.sysfs).await;
                 configuration.extend(frequency_alert(&self.sysfs));

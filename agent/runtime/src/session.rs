@@ -25,7 +25,7 @@ use bramble_net::{
 use bramble_protocol::message::{AssignmentSet, NodeObservation};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use rand::Rng;
+use rand::RngExt;
 use rejections::RejectingMasters;
 use std::net::SocketAddr;
 use std::sync::Arc;

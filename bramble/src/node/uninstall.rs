@@ -275,7 +275,7 @@ fn disable_unit(report: &mut Report) -> Result<()> {
 /// them along with the data.
 fn remove_unit(keep_data: bool, report: &mut Report) -> Result<()> {
     let unit = Path::new(ADMIN_UNIT_DIR).join(UNIT);
-    let drop_in_dir = Some(unit.with_extension("service.d")).filter(|_| !keep_data);
+    let drop_in_dir = (!keep_data).then_some(unit.with_extension("service.d"));
     // The exit status is ignored, because this fails only if the unit is not installed.
     systemctl(&["stop", SHUTDOWN_UNIT])?;
     let units = [unit, Path::new(ADMIN_UNIT_DIR).join(SHUTDOWN_UNIT)];

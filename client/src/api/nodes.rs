@@ -92,8 +92,8 @@ impl Lists {
         let ips = floating.into_iter().chain(masters).chain(agents).filter(|ip| !ip.is_loopback());
         let addresses = ips.map(|ip| SocketAddr::new(ip, port).to_string());
         // A leader without an agent is in neither list of addresses.
-        let leader = Some(leader.to_string())
-            .filter(|_| !host_of(leader).is_some_and(|ip| ip.is_loopback()));
+        let leader =
+            (!host_of(leader).is_some_and(|ip| ip.is_loopback())).then_some(leader.to_string());
         Some(KnownNodes {
             names: distinct(names(&self.masters).chain(names(&self.agents))),
             addresses: distinct(addresses.chain(leader)),

@@ -51,7 +51,7 @@ impl AppDraft {
             }
             // Omit the host port for replicated or loopback-only ports: it allows only one instance
             // per node and is open to the whole network.
-            let host = Some(port.host).filter(|_| !replicated && !cluster);
+            let host = (!replicated && !cluster).then_some(port.host);
             let mapping = PortMapping {
                 container_port,
                 protocol,

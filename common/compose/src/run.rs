@@ -302,7 +302,7 @@ fn parts(text: &str) -> Result<Vec<(String, Option<String>)>, TranslateError> {
             continue;
         }
         let value = tail.strip_prefix('=').unwrap_or(tail);
-        parsed.push((name.into(), Some(value.to_string()).filter(|_| !tail.is_empty())));
+        parsed.push((name.into(), (!tail.is_empty()).then_some(value.to_string())));
         break;
     }
     Ok(parsed)

@@ -5,7 +5,7 @@
 //! uses ChaCha20 if either end needs it.
 
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::{cipher_suite, default_provider};
+use rustls::crypto::ring::{self, cipher_suite};
 use std::sync::Arc;
 
 /// The cipher that is faster on a CPU.
@@ -22,7 +22,11 @@ impl FastCipher {
 
     /// Returns ring's provider, so that no process-wide default is needed.
     pub fn provider(self) -> Arc<CryptoProvider> {
-        let mut provider = default_provider();
+        #[expect(
+            deprecated,
+            reason = "ring has no post-quantum key exchange, but the alternative is a large C library"
+        )]
+        let mut provider = ring::default_provider();
         let chacha20 = [
             cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
             cipher_suite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,

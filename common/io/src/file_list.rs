@@ -1,5 +1,6 @@
 //! Identifies the content of a project's files in the same way on a client and in a volume.
 
+use digest_io::IoWrapper;
 use sha2::{Digest, Sha256};
 use std::io::{self, Read};
 use std::path::Path;
@@ -11,9 +12,9 @@ pub const DIRECTORY: &str = "directory";
 /// # Errors
 /// The file cannot be read.
 pub fn file_id(mut file: impl Read) -> io::Result<String> {
-    let mut hash = Sha256::new();
+    let mut hash = IoWrapper(Sha256::new());
     io::copy(&mut file, &mut hash)?;
-    Ok(format!("{:.24x}", hash.finalize()))
+    Ok(hex::encode(&hash.0.finalize()[..12]))
 }
 
 pub fn link_id(target: &Path) -> String {

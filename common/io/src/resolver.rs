@@ -48,7 +48,7 @@ pub fn split_address(address: &str) -> Result<(&str, u16), ResolveError> {
     let parts = address.rsplit_once(':').and_then(|(host, port)| {
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         let valid = !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || c == '/');
-        Some((host, port.parse().ok()?)).filter(|_| valid)
+        valid.then_some((host, port.parse().ok()?))
     });
     parts.ok_or_else(|| ResolveError::Syntax(address.into()))
 }

@@ -9,8 +9,8 @@ use super::pki::authority::{CaError, ClusterCa};
 use super::pki::identity::IdentityError;
 use super::pki::token::{JoinToken, TokenError};
 use bramble_protocol::secret::Secret;
-use rand::TryRngCore;
-use rand::rngs::OsRng;
+use rand::TryRng;
+use rand::rngs::SysRng;
 use sha2::{Digest, Sha256};
 use std::fs::File;
 use std::io::{self, Read};
@@ -192,7 +192,7 @@ fn checksum(values: &[String; 5]) -> String {
 /// Generates a random UUID (RFC 9562, version 4).
 fn new_id() -> Result<String, IdentityError> {
     let mut bytes = [0; 16];
-    OsRng.try_fill_bytes(&mut bytes).map_err(|_| IdentityError::Generate)?;
+    SysRng.try_fill_bytes(&mut bytes).map_err(|_| IdentityError::Generate)?;
     bytes[6] = (bytes[6] & 0x0f) | 0x40;
     bytes[8] = (bytes[8] & 0x3f) | 0x80;
     let text = hex::encode(bytes);

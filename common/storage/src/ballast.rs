@@ -3,7 +3,6 @@
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statvfs::statvfs;
 use std::fs::{self, File};
-use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
 /// The ballast is created only if the free space exceeds this multiple of its size.
@@ -94,6 +93,5 @@ impl Ballast {
 }
 
 pub(crate) fn reserve(file: &File, mode: FallocateFlags, bytes: u64) -> bool {
-    libc::off_t::try_from(bytes)
-        .is_ok_and(|bytes| fallocate(file.as_raw_fd(), mode, 0, bytes).is_ok())
+    libc::off_t::try_from(bytes).is_ok_and(|bytes| fallocate(file, mode, 0, bytes).is_ok())
 }

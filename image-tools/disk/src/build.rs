@@ -20,6 +20,7 @@ use super::tool;
 use super::update;
 use super::work::WorkDir;
 use bramble_image_format::{Release, Slot, boot, config, layout};
+use digest_io::IoWrapper;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -298,9 +299,9 @@ fn build_slot(
 }
 
 fn digest_of(content: &Content) -> io::Result<String> {
-    let mut digest = Sha256::new();
+    let mut digest = IoWrapper(Sha256::new());
     io::copy(&mut content.reader()?, &mut digest)?;
-    Ok(hex::encode(digest.finalize()))
+    Ok(hex::encode(digest.0.finalize()))
 }
 
 /// Returns the MBR type and byte range of each partition.

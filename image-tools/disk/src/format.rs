@@ -4,6 +4,7 @@ use super::error::{DiskError, ErrorContext, failed_to};
 use super::tool::{run, tool};
 use super::work::WorkDir;
 use clap::ValueEnum;
+use digest_io::IoWrapper;
 use sha2::{Digest, Sha256};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -84,10 +85,10 @@ pub fn move_into_place(temp_path: &Path, output: &Path) -> Result<(), DiskError>
 fn set_deterministic_cid(raw: &Path, vmdk: &Path) -> Result<(), DiskError> {
     const DIGITS: usize = 8;
     const HEADER_BYTES: u64 = 1 << 16;
-    let mut digest = Sha256::new();
+    let mut digest = IoWrapper(Sha256::new());
     let mut source = File::open(raw).with_context(failed_to("read", raw))?;
     io::copy(&mut source, &mut digest).with_context(failed_to("read", raw))?;
-    let cid = &hex::encode(digest.finalize())[..DIGITS];
+    let cid = &hex::encode(digest.0.finalize())[..DIGITS];
     let mut file = OpenOptions::new()
         .read(true)
         .write(true)

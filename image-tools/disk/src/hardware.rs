@@ -109,7 +109,7 @@ impl Hardware {
                         (sources.modules.matching(&alias), is_built_in.then(|| BUILT_IN.into()))
                     }
                 };
-                let Some(text) = Some(code(&drivers)).filter(|_| !drivers.is_empty()).or(otherwise)
+                let Some(text) = (!drivers.is_empty()).then_some(code(&drivers)).or(otherwise)
                 else {
                     self.gaps.insert(compatible[0].clone());
                     continue;

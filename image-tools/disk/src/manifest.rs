@@ -5,6 +5,7 @@ use super::configure::check_complete;
 use super::error::{DiskError, ErrorContext, failed_to};
 use super::flash::Image;
 use super::mbr;
+use digest_io::IoWrapper;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -107,9 +108,9 @@ fn encoded(name: &str) -> String {
 }
 
 fn digest(reader: &mut dyn io::Read) -> io::Result<(u64, String)> {
-    let mut digest = Sha256::new();
+    let mut digest = IoWrapper(Sha256::new());
     let bytes = io::copy(reader, &mut digest)?;
-    Ok((bytes, hex::encode(digest.finalize())))
+    Ok((bytes, hex::encode(digest.0.finalize())))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use super::board::Board;
 use super::error::{DiskError, ErrorContext, failed_to};
 use super::fat::VolumeSize;
 use bramble_image_format::update;
+use digest_io::IoWrapper;
 use flate2::Compression;
 use flate2::write::DeflateEncoder;
 use sha2::{Digest, Sha256};
@@ -29,7 +30,7 @@ pub fn write(
         source.seek(SeekFrom::Start(start))?;
         io::copy(&mut (&source).take(size.used), sink)
     };
-    let mut digest = Sha256::new();
+    let mut digest = IoWrapper(Sha256::new());
     copy_used(&mut digest).with_context(failed_to("read", disk))?;
     let mut file = File::create(path).with_context(failed_to("write", path))?;
     file.seek(SeekFrom::Start(update::HEADER_BYTES as u64))
@@ -45,7 +46,7 @@ pub fn write(
         length: end - update::HEADER_BYTES as u64,
         unpacked: size.used,
         filesystem: size.bytes,
-        sha256: hex::encode(digest.finalize()),
+        sha256: hex::encode(digest.0.finalize()),
     };
     let header = header.render().map_err(|error| DiskError::Refused(error.to_string()))?;
     file.rewind().and_then(|()| file.write_all(&header)).with_context(failed_to("write", path))

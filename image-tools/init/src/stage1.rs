@@ -187,7 +187,8 @@ fn switch_root(disk: &Disk, slot: Slot) -> Result<Infallible, Box<dyn std::error
     let arguments: Result<Vec<CString>, _> =
         [ROOT_INIT, "node", name, &slot].into_iter().map(CString::new).collect();
     let arguments = arguments?;
-    Ok(execv(&arguments[0], &arguments)?)
+    let Err(error) = execv(&arguments[0], &arguments);
+    Err(error.into())
 }
 
 /// Deletes the files in the initramfs. At this point the new root is the only mount left in it.

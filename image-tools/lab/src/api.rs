@@ -92,6 +92,7 @@ impl Api {
     ) -> Result<(StatusCode, Vec<u8>), Box<dyn Error>> {
         // The client needs a crypto provider even for plain HTTP. The call fails harmlessly if a
         // provider is already installed.
+        #[expect(deprecated, reason = "bramble uses ring; see FastCipher::provider")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = Client::builder()
             .no_proxy()

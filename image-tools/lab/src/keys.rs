@@ -56,7 +56,7 @@ impl Keys {
         let bootstrap = read("founding")?;
         let original_token = token_of(&bootstrap);
         let token = String::from_utf8_lossy(&read("token")?).trim().to_string();
-        let bootstrap = Some(bootstrap).filter(|_| !bootstrapped || token == original_token);
+        let bootstrap = (!bootstrapped || token == original_token).then_some(bootstrap);
         let keys = Keys { token, bootstrap_file: bootstrap, ssh: ssh::public_key(directory)? };
         if bootstrapped { Ok(keys) } else { keys.with_token(directory, original_token) }
     }

@@ -42,7 +42,7 @@ build() {
     toolchain "$cpu"
     ours=(bramble-{core,protocol,net,image-format,oci,disk,init,lab,image,tests} bramble)
     options=(--locked --profile "$profile" --target "$triple" ${JOBS:+-j "$JOBS"}
-        ${sources[@]+"${sources[@]}"}
+        "${build_options[@]}"
         "${ours[@]/#/-p}")
     RUSTC_WORKSPACE_WRAPPER=$PWD/tests/acceptance/vm/static.sh BRAMBLE_ARCHIVES=$LIBSECCOMP_LIB_PATH \
         "${cargo[@]}" build "${options[@]}" --bin bramble --bin bramble-init --test tidy

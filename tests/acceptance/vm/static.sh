@@ -35,8 +35,7 @@ target=$(mkdir -p "${CARGO_TARGET_DIR:-target}" && cd "${CARGO_TARGET_DIR:-targe
 archives=$directory/archives
 mkdir -p "$archives"
 cp "$(pkg-config --variable=libdir libseccomp)/libseccomp.a" "$archives"
-# Reuse the existing build directory without overwriting the debug binaries, which may be in use. (Cargo
-# before 1.91 has no build directory setting and recompiles everything.)
+# Reuse the existing build directory without overwriting the debug binaries, which may be in use.
 BRAMBLE_ARCHIVES=$archives RUSTC_WORKSPACE_WRAPPER=$PWD/tests/acceptance/vm/static.sh \
     CARGO_BUILD_BUILD_DIR=$target CARGO_TARGET_DIR=$directory/build \
     tests/build.sh --quiet --bin bramble --bin bramble-init --test tidy

@@ -19,7 +19,7 @@ source cross/toolchain.sh
 toolchain aarch64
 # board.c can only replace system calls that go through the C library.
 RUSTFLAGS+=" --cfg rustix_use_libc"
-cargo rustc --release --locked ${JOBS:+-j "$JOBS"} --target "$triple" -p bramble-oci --example pull -- \
-    -C opt-level=s -C link-arg=-Wl,--wrap=getauxval,--wrap=syscall -C "link-arg=$out/board.o" \
+cargo rustc --release --locked ${JOBS:+-j "$JOBS"} --target "$triple" -p bramble-oci --example pull \
+    "${build_options[@]}" -- -C opt-level=s -C link-arg=-Wl,--wrap=getauxval,--wrap=syscall -C "link-arg=$out/board.o" \
     -C link-arg=-Wl,-Bstatic,-lc
 cp "$target/$triple/release/examples/pull" "$out"

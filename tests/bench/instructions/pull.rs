@@ -5,6 +5,7 @@ use std::error::Error;
 use std::path::Path;
 
 fn http_client(_: &Connection<'_>) -> reqwest::ClientBuilder {
+    #[expect(deprecated, reason = "bramble uses ring; see FastCipher::provider")]
     let _already_installed = rustls::crypto::ring::default_provider().install_default();
     reqwest::Client::builder().no_proxy().tls_certs_only([])
 }

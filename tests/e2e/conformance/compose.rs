@@ -6,7 +6,7 @@
 use bramble_tests::{Client, Node, e2e};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -9,7 +9,7 @@ use bramble_tests::{BusyboxImage, Node, e2e, eventually};
 use nix::sys::signal::Signal;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;

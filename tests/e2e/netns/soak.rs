@@ -15,7 +15,7 @@ use bramble_tests::lab::SdCard;
 use faults::Fault;
 use growth::Usage;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::time::{Duration, Instant};
 use workloads::{FrameworkTask, Operations};
 

@@ -66,7 +66,7 @@ fn listen_in_netns(node: &Node) -> TcpListener {
 fn self_signed() -> Arc<ServerConfig> {
     let generated = rcgen::generate_simple_self_signed(vec!["somebody.else".into()]).expect("made");
     let key = rustls::pki_types::PrivatePkcs8KeyDer::from(generated.signing_key.serialize_der());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = bramble_io::tls_provider();
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("versions")

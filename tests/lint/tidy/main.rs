@@ -119,9 +119,8 @@ fn crates_import_downwards_only() {
 
 #[test]
 fn core_depends_on_nothing_that_does_io() {
-    // chrono and jiff only do calendar arithmetic: without their features, neither reads a clock.
+    // jiff only does calendar arithmetic: without its features, it reads no clock.
     let allowed = [
-        "chrono",
         "croner",
         "fancy-regex",
         "idna",

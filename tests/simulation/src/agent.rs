@@ -16,7 +16,7 @@ use bramble_agent::volumes::Volumes;
 use bramble_core::model::{Agent, NodeId};
 use bramble_net::Directory;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::split;

@@ -4,7 +4,7 @@
 use crate::net::{ClientResponse, Net, NodeIndex, Packet};
 use bramble_core::command::{AppChange, Command};
 use bramble_core::model::*;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use bramble_master::frameworks::{CallError, Calls, Outbox};
 use bramble_protocol::mesos::call::{self, ExecutorCall};
 use bramble_protocol::mesos::encoding::take_record;
 use bramble_protocol::mesos::event::{event, id};
-use rand::Rng;
+use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

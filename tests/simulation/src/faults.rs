@@ -4,7 +4,7 @@
 use crate::disk::FAST_SYNC_MS;
 use crate::net::{LinkQuality, Uplink};
 use crate::volumes::DiskFault;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::time::Duration;
 

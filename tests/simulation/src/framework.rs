@@ -8,7 +8,7 @@ use bramble_core::model::FrameworkId;
 use bramble_master::frameworks::{CallError, Calls, Outbox};
 use bramble_protocol::mesos::call::{self, SchedulerRequest};
 use parking_lot::{Mutex, MutexGuard};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -15,7 +15,7 @@ use bramble_io::SealError;
 use bramble_protocol::executor::ExitRecord;
 use bramble_protocol::message::AssignmentSet;
 use parking_lot::{Mutex, MutexGuard};
-use rand::Rng;
+use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::sync::Arc;

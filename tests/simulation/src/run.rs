@@ -18,7 +18,7 @@ use crate::planted::Planted;
 use crate::trace::Trace;
 use crate::world::{MASTERS, NODES, TICK, Workload, World};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::time::Duration;
 
 /// Longest time in which a cluster must form when there are no faults.

@@ -26,7 +26,7 @@ use bramble_master::propose::Propose;
 use bramble_master::raft_members::Membership;
 use bramble_net::{ClusterCa, JoinToken, NodeKey};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -7,7 +7,8 @@ use bramble_core::model::Ipv4Cidr;
 use bramble_net::cluster_address::{is_label, label};
 use bramble_net::{InterfaceAddress, Netlink, NetlinkError};
 use futures_util::TryStreamExt;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage, CacheInfo};
+use rtnetlink::AddressMessageBuilder;
+use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
 use rtnetlink::packet_route::link::{LinkAttribute, LinkFlags};
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -48,7 +49,7 @@ impl HostAddress {
 
 impl HostAddresses {
     pub async fn read(links: &Netlink) -> Result<HostAddresses, NetlinkError> {
-        let messages = links.handle().address().get().execute().try_collect::<Vec<_>>().await;
+        let messages = links.handle().address().dump().execute().try_collect::<Vec<_>>().await;
         let messages = messages.map_err(NetlinkError::of("list", "addresses"))?;
         Ok(HostAddresses(messages.into_iter().filter_map(HostAddress::parse).collect()))
     }
@@ -92,11 +93,11 @@ impl HostAddresses {
 impl Interface {
     /// Returns the interface with this index, if it exists and can send ARP packets.
     pub async fn get(links: &Netlink, index: u32) -> Option<Interface> {
-        let link = links.handle().link().get().match_index(index).execute().try_next().await;
+        let link = links.handle().link().dump().match_ifindex(index).execute().try_next().await;
         let link = link.ok()??;
         let flags = link.header.flags;
         if !flags.contains(LinkFlags::Up | LinkFlags::Running | LinkFlags::Broadcast)
-            || flags.contains(LinkFlags::Noarp)
+            || flags.contains(LinkFlags::NoArp)
         {
             return None;
         }
@@ -116,13 +117,12 @@ impl Interface {
     /// With a prefix length of 32, the kernel does not choose it as a source address. It is also
     /// marked as deprecated, which keeps Avahi from announcing it.
     pub async fn assign(&self, links: &Netlink, address: Ipv4Addr) -> Result<(), NetlinkError> {
-        let mut lifetimes = CacheInfo::default();
-        lifetimes.ifa_valid = LIFETIME.as_secs() as u32;
-        let mut request = links.handle().address().add(self.index, address.into(), 32).replace();
-        request.message_mut().attributes.extend([
-            AddressAttribute::Label(label(&self.name)),
-            AddressAttribute::CacheInfo(lifetimes),
-        ]);
+        let message = AddressMessageBuilder::<Ipv4Addr>::new()
+            .ifindex(self.index)
+            .address(address, 32)
+            .label(label(&self.name))
+            .lifetimes(0, LIFETIME.as_secs() as u32);
+        let request = links.handle().address().replace(message.build());
         request.execute().await.map_err(NetlinkError::of("add the address", address))
     }
 

@@ -25,7 +25,7 @@ impl Links {
     }
 
     pub async fn find(&self, name: &str) -> Result<Option<Link>, DeviceError> {
-        let mut links = self.0.link().get().match_name(name.to_owned()).execute();
+        let mut links = self.0.link().dump().match_name(name.to_owned()).execute();
         let link = match links.try_next().await.map_err(into_io) {
             Ok(Some(link)) => link,
             Ok(None) => return Ok(None),

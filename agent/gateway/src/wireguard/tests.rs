@@ -5,7 +5,7 @@ use super::*;
 use boringtun::noise::{Packet, Tunn, TunnResult};
 use boringtun::x25519;
 use nix::sched::{CloneFlags, setns, unshare};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};

@@ -45,6 +45,7 @@ fn registry(dir: &std::path::Path, login: bool, address: SocketAddr) -> Registry
 }
 
 fn http_client(_: &Connection<'_>) -> reqwest::ClientBuilder {
+    #[expect(deprecated, reason = "bramble uses ring; see FastCipher::provider")]
     let _already_installed = rustls::crypto::ring::default_provider().install_default();
     reqwest::Client::builder().no_proxy().tls_certs_only([])
 }

@@ -65,8 +65,7 @@ impl Store {
                 .map(|layer| self.path(&Object::Layer(layer.diff_id.clone())))
                 .collect();
             let names: Vec<&[u8]> = bytes.split(|byte| *byte == 0).collect();
-            for link in names.chunks_exact(2) {
-                let (path, target) = (link[0], link[1]);
+            for [path, target] in names.as_chunks().0 {
                 create_link(&dir, path, &lower_layers, target)?;
             }
         }

@@ -7,8 +7,8 @@ use super::response;
 use super::target::HttpTarget;
 use bramble_core::health::ProbeOutcome;
 use bramble_core::model::ProbeResponse;
+use bramble_io::tls_provider;
 use bramble_net::AnyCertificate;
-use rustls::crypto::ring;
 use rustls::pki_types::ServerName;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -107,7 +107,7 @@ fn any_certificate() -> Option<Arc<rustls::ClientConfig>> {
     static CONFIG: OnceLock<Option<Arc<rustls::ClientConfig>>> = OnceLock::new();
     CONFIG
         .get_or_init(|| {
-            let provider = Arc::new(ring::default_provider());
+            let provider = tls_provider();
             let builder = rustls::ClientConfig::builder_with_provider(Arc::clone(&provider))
                 .with_safe_default_protocol_versions()
                 .ok()?;

@@ -145,7 +145,7 @@ fn create_with_pipes(
         .with_systemd(false)
         .with_detach(true)
         .build();
-    let container = built.map_err(|e| ExecutorError::Create(Box::new(e)))?;
+    let (container, _) = built.map_err(|e| ExecutorError::Create(Box::new(e)))?;
     let init = init_key(&container)?;
     Ok(Created {
         starter: Starter::Container(Box::new(container)),
@@ -169,7 +169,7 @@ fn create_with_terminal(
         .with_systemd(false)
         .with_detach(true)
         .build();
-    let container = built.map_err(|e| ExecutorError::Create(Box::new(e)))?;
+    let (container, _) = built.map_err(|e| ExecutorError::Create(Box::new(e)))?;
     let init = init_key(&container)?;
     // The terminal's master was sent before init reported itself ready, so this never blocks.
     let (sender, _) = listener
@@ -250,13 +250,13 @@ fn log_pipe(identity: &Identity) -> Result<(OwnedFd, OwnedFd), ExecutorError> {
 /// Creates a pipe that the container's user owns, because programs reopen it through `/dev/stdout`.
 fn pipe(identity: &Identity) -> Result<(OwnedFd, OwnedFd), ExecutorError> {
     let (read, write) = pipe2(OFlag::O_CLOEXEC).map_err(process_step("failed to create a pipe"))?;
-    nix::unistd::fchown(write.as_raw_fd(), Some(identity.uid.into()), Some(identity.gid.into()))
+    nix::unistd::fchown(&write, Some(identity.uid.into()), Some(identity.gid.into()))
         .map_err(process_step("failed to change the owner of a pipe"))?;
     Ok((read, write))
 }
 
 pub fn set_nonblocking(fd: &OwnedFd) -> Result<(), ExecutorError> {
-    fcntl(fd.as_raw_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK))
+    fcntl(fd, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))
         .map(|_| ())
         .map_err(process_step("failed to make a descriptor non-blocking"))
 }

@@ -92,6 +92,7 @@ fn join(task: &ExecutorSpec, exec: &ExecSpec, exec_dir: &Path) -> Result<Pid, Ex
         .with_process(Some(process))
         .with_detach(true)
         .build()
+        .map(|(pid, _)| Pid::from_raw(pid.as_raw()))
         .map_err(|e| ExecutorError::Exec(Box::new(e)))
 }
 

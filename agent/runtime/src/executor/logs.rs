@@ -7,7 +7,6 @@ use nix::fcntl::{OFlag, openat, renameat};
 use nix::sys::stat::Mode;
 use std::fs::File;
 use std::io::Write;
-use std::os::fd::{AsRawFd, FromRawFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -97,8 +96,7 @@ impl LogFile {
     }
 
     fn rotate(&mut self) {
-        if let Some(sandbox) = &self.sandbox {
-            let dir = Some(sandbox.as_raw_fd());
+        if let Some(dir) = &self.sandbox {
             match renameat(dir, self.name, dir, self.rotated) {
                 // ENOENT means the task has moved the file, so there is nothing to rename.
                 Ok(()) | Err(nix::Error::ENOENT) => {
@@ -134,10 +132,7 @@ impl LogFile {
             | OFlag::O_CLOEXEC
             | OFlag::O_NONBLOCK;
         let mode = Mode::S_IRUSR | Mode::S_IWUSR | Mode::S_IRGRP | Mode::S_IROTH;
-        let fd = openat(Some(self.sandbox.as_ref()?.as_raw_fd()), name, flags, mode).ok()?;
-        // SAFETY: openat has just returned this descriptor, so nothing else owns it.
-        #[allow(unsafe_code)]
-        let file = unsafe { File::from_raw_fd(fd) };
+        let file = File::from(openat(self.sandbox.as_ref()?, name, flags, mode).ok()?);
         // Accept only regular files. A pipe or device created by the task could block or redirect
         // the output.
         file.metadata().is_ok_and(|metadata| metadata.is_file()).then_some(file)

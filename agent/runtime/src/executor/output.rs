@@ -4,7 +4,7 @@
 use super::logs::LogFile;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::io::{self, PipeReader, PipeWriter};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::thread::JoinHandle;
 
 /// Bytes read from a pipe at once.
@@ -65,7 +65,7 @@ impl Stream {
         let mut chunk = [0u8; CHUNK_BYTES];
         for _ in 0..chunks {
             let Some(pipe) = &self.pipe else { return };
-            match nix::unistd::read(pipe.as_raw_fd(), &mut chunk) {
+            match nix::unistd::read(pipe, &mut chunk) {
                 Ok(count) if count > 0 => self.log.append(&chunk[..count]),
                 Err(nix::Error::EAGAIN) => return,
                 Err(nix::Error::EINTR) => {}

@@ -153,7 +153,7 @@ fn create_in_root(
         return Ok(());
     };
     let parent = open_in_root(root, directory, flags)?;
-    match (nix::fcntl::readlinkat(Some(parent.as_raw_fd()), name), kind) {
+    match (nix::fcntl::readlinkat(&parent, name), kind) {
         (Ok(target), _) => {
             let links_left = links_left.checked_sub(1).ok_or(nix::Error::ELOOP)?;
             create_in_root(root, &directory.join(target), kind, owner, links_left)

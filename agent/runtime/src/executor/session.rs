@@ -15,7 +15,6 @@ use rustix::process::{getpriority_process, setpriority_process};
 use std::fs;
 use std::fs::OpenOptions;
 use std::io::Write;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::thread::sleep;
@@ -137,9 +136,9 @@ pub fn redirect_stdio(task_dir: &Path) -> Result<(), ExecutorError> {
     let log = OpenOptions::new().append(true).create(true).mode(0o600).open(&log_path);
     let log = log.map_err(|source| ExecutorError::Write { path: log_path, source })?;
     let redirect = step("failed to redirect standard streams");
-    nix::unistd::dup2(null.as_raw_fd(), libc::STDIN_FILENO).map_err(&redirect)?;
-    nix::unistd::dup2(log.as_raw_fd(), libc::STDERR_FILENO).map_err(&redirect)?;
-    nix::unistd::dup2(null.as_raw_fd(), libc::STDOUT_FILENO).map_err(&redirect)?;
+    nix::unistd::dup2_stdin(&null).map_err(&redirect)?;
+    nix::unistd::dup2_stderr(&log).map_err(&redirect)?;
+    nix::unistd::dup2_stdout(&null).map_err(&redirect)?;
     Ok(())
 }
 

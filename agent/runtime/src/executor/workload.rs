@@ -242,7 +242,9 @@ pub fn reset_signals() {
 fn install_seccomp_filter(filter: &[u8]) -> std::io::Result<()> {
     // Copied, because raw bytes need not be aligned for sock_filter.
     let program: Vec<libc::sock_filter> = filter
-        .chunks_exact(INSTRUCTION_BYTES)
+        .as_chunks::<INSTRUCTION_BYTES>()
+        .0
+        .iter()
         .map(|b| libc::sock_filter {
             code: u16::from_ne_bytes([b[0], b[1]]),
             jt: b[2],

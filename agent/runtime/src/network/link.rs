@@ -57,7 +57,7 @@ fn veth_pair(
     LinkMessageBuilder::<LinkVeth>::new_with_info_kind(InfoKind::Veth)
         .name(name)
         .mtu(mtu)
-        .set_info_data(InfoData::Veth(InfoVeth::Peer(peer)))
+        .set_info_data(InfoData::Veth(vec![InfoVeth::Peer(peer)]))
 }
 
 async fn add(links: &Netlink, name: &str, veth: LinkMessage) -> Result<u32, NetlinkError> {
@@ -107,7 +107,7 @@ pub async fn finish_veth(
     address: Ipv4Addr,
 ) -> Result<(), NetlinkError> {
     let alias = format!("{ALIAS_PREFIX}{address}");
-    let change = LinkUnspec::new_with_index(index).alias(alias).up().build();
+    let change = LinkUnspec::new_with_ifindex(index).alias(alias).up().build();
     let changed = links.handle().link().change(change).execute().await;
     changed.map_err(NetlinkError::of("bring up the veth of", address))?;
     // With br_netfilter (which Docker loads), a container that connects to its own published

@@ -376,7 +376,7 @@ impl TaskCgroup<'_> {
 
 /// Reads one counter from a file of `key value` lines.
 pub(super) fn flat_keyed(path: &Path, key: &str) -> Option<u64> {
-    let counters = cgroups_rs::flat_keyed_to_hashmap(fs::File::open(path).ok()?).ok()?;
+    let counters = cgroups_rs::fs::flat_keyed_to_hashmap(fs::File::open(path).ok()?).ok()?;
     u64::try_from(*counters.get(key)?).ok()
 }
 

@@ -151,7 +151,7 @@ impl ExecLauncher<'_> {
         let mut child = self.spawn(command)?;
         let streams = match (child.stdin.take(), child.stdout.take(), child.stderr.take()) {
             (Some(stdin), Some(stdout), Some(stderr)) => {
-                let _only_faster = fcntl(stdin.as_raw_fd(), FcntlArg::F_SETPIPE_SZ(STDIN_BYTES));
+                let _only_faster = fcntl(&stdin, FcntlArg::F_SETPIPE_SZ(STDIN_BYTES));
                 Some(ExecStreams::Pipes { stdin, stdout, stderr })
             }
             _ => None,
@@ -279,7 +279,7 @@ pub struct Terminal {
 
 impl Terminal {
     fn new(fd: OwnedFd) -> io::Result<Self> {
-        fcntl(fd.as_raw_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
+        fcntl(&fd, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         // SAFETY: the File owns its descriptor, never replaces it, and closes it only when dropped.
         #[allow(unsafe_code)]
         let master = unsafe { AsyncFd::register(File::from(fd)) }?;

@@ -2,9 +2,10 @@
 
 use super::cgroup::{TaskCgroup, flat_keyed};
 use bramble_protocol::usage::NetworkUsage;
-use cgroups_rs::cpuacct::CpuAcctController;
-use cgroups_rs::memory::MemController;
+use cgroups_rs::fs::cpuacct::CpuAcctController;
+use cgroups_rs::fs::memory::MemController;
 use std::fs::read_to_string;
+use std::path::PathBuf;
 
 /// CPU time and memory used by a task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,8 +53,9 @@ fn network_usage(devices: &str) -> Option<NetworkUsage> {
 
 fn read_v1(cgroup: &TaskCgroup<'_>) -> Option<(u64, Option<u64>)> {
     let dir = |controller| cgroup.controller_dir(controller).filter(|dir| dir.is_dir());
-    let cpu = CpuAcctController::new(dir("cpuacct")?).cpuacct();
-    let memory = dir("memory").map(|dir| MemController::new(dir, false).memory_stat());
+    let cpu = CpuAcctController::new(dir("cpuacct")?, PathBuf::new()).cpuacct();
+    let memory =
+        dir("memory").map(|dir| MemController::new(dir, PathBuf::new(), false).memory_stat());
     let bytes =
         memory.map(|memory| memory.usage_in_bytes.saturating_sub(memory.stat.total_inactive_file));
     // A cgroup that was removed in the meantime has an empty `stat`.

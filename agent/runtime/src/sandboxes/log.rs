@@ -119,7 +119,7 @@ impl LogSegment {
         for line in chunk.split_inclusive(|byte| *byte == b'\n') {
             if !*mid_line && let Some(time) = index.as_mut().and_then(|index| index.time_of(offset))
             {
-                stamped.extend(timestamp::format(time).bytes().chain([b' ']));
+                stamped.extend(timestamp::format(time).bytes().chain(*b" "));
             }
             stamped.extend(line);
             *mid_line = !line.ends_with(b"\n");

@@ -7,7 +7,6 @@ use bramble_net::{end_data, read_data, write_data};
 use bramble_protocol::volume::CHUNK_BYTES_MAX;
 use bramble_storage::Pacer;
 use nix::fcntl::{FcntlArg, fcntl};
-use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -21,7 +20,7 @@ const SYSTEM_DIRS: [&str; 4] = ["/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 /// How much of a program's error output is retained, in bytes.
 const ERROR_BYTES_MAX: u64 = 500;
 /// A transfer fails if the other side neither sends nor accepts a chunk for this long.
-const STALL_TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// A tar archive ends with this many zero bytes.
 const TAR_END_BYTES: usize = 1024;
 /// Makes tar read and write 64 KiB at once instead of 10.
@@ -151,8 +150,7 @@ impl Program {
         let mut running = self.spawn()?;
         let mut stdin = running.child.stdin.take();
         if let Some(pipe) = &stdin {
-            let _works_without_it =
-                fcntl(pipe.as_raw_fd(), FcntlArg::F_SETPIPE_SZ(INPUT_PIPE_BYTES));
+            let _works_without_it = fcntl(pipe, FcntlArg::F_SETPIPE_SZ(INPUT_PIPE_BYTES));
         }
         let fed = feed(receive, &mut stdin, &mut running, destination, headroom).await;
         match fed {

@@ -4,7 +4,7 @@ use super::store::Store;
 use super::{HostDisk, VolumeError, btrfs, loop_device};
 use bramble_core::model::{BYTES_PER_MIB, Snapshot, SnapshotKind};
 use bramble_net::{end_data, read_data, write_data};
-use rand::RngCore;
+use rand::Rng;
 use std::path::Path;
 use std::sync::Arc;
 

@@ -9,6 +9,7 @@ use anyhow::{Context, Result, bail};
 use bramble_core::model::{FILE_VOLUME_ENTRY, FILES_IMAGE_ENTRY};
 use bramble_io::file_list::{DIRECTORY, file_id, link_id};
 use bramble_protocol::native::{FileList, ListedFile, SENT_FILES_NAME};
+use digest_io::HashWriter;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use std::fs::{self, File, Metadata};
@@ -48,21 +49,6 @@ enum Data {
     File(PathBuf),
     Link(PathBuf),
     Text(String),
-}
-
-/// Computes the SHA-256 of what is written to it.
-struct Hashing<W>(W, Sha256);
-
-impl<W: Write> Write for Hashing<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let length = self.0.write(bytes)?;
-        self.1.update(&bytes[..length]);
-        Ok(length)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
-    }
 }
 
 fn header(kind: EntryType, mode: u32, bytes: u64) -> Header {
@@ -193,7 +179,7 @@ impl Content {
 
     /// Writes the layer, and returns its SHA-256.
     pub fn write_layer(&self, output: impl Write, with_times: bool) -> Result<String> {
-        let mut layer = Builder::new(Hashing(output, Sha256::new()));
+        let mut layer = Builder::new(HashWriter::<Sha256, _>::new(output));
         for Entry { name, header, data } in &self.entries {
             let mut header = header.clone();
             if !with_times {
@@ -214,7 +200,7 @@ impl Content {
                 }
             }
         }
-        let Hashing(mut output, hash) = layer.into_inner()?;
+        let (hash, mut output) = layer.into_inner()?.into_parts();
         output.flush()?;
         Ok(hex::encode(hash.finalize()))
     }

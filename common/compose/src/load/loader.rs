@@ -42,7 +42,7 @@ impl Document {
 }
 
 pub(super) fn parse_all(files: &[(&str, &str)]) -> Result<Vec<Document>, TranslateError> {
-    let name = |name| Some(name).filter(|_| files.len() > 1);
+    let name = |name| (files.len() > 1).then_some(name);
     files.iter().map(|(file, text)| Document::parse(name(*file), text)).collect()
 }
 

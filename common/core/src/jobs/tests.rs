@@ -30,7 +30,7 @@ fn next(text: &str, zone: &str, after: &str, count: usize) -> Vec<String> {
     let due = std::iter::from_fn(|| {
         time = schedule.next_after(time)?;
         let timestamp = Timestamp::from_millisecond(i64::try_from(time.0).ok()?).ok()?;
-        Some(timestamp.to_zoned(local.clone()).strftime("%m-%d %H:%M%:z").to_string())
+        Some(timestamp.to_zoned_datetime(local.clone()).strftime("%m-%d %H:%M%:z").to_string())
     });
     due.take(count).collect()
 }
@@ -277,7 +277,7 @@ proptest! {
         let after = start + jiff::SignedDuration::from_secs(i64::try_from(jump).unwrap());
         let schedule = schedule(&format!("R/{start}/{period}"), "UTC");
         let schedule = Schedule { zone: ZONES[zone].into(), ..schedule };
-        let (first, span) = (start.to_zoned(local), period.parse::<Span>().unwrap());
+        let (first, span) = (start.to_zoned_datetime(local), period.parse::<Span>().unwrap());
         let occurrences = (0i64..).map(|n| first.checked_add(span.checked_mul(n).unwrap()).unwrap());
         let mut upcoming = occurrences.map(|zoned| zoned.timestamp()).skip_while(|timestamp| *timestamp <= after);
         let found = schedule.next_after(Time(u64::try_from(after.as_millisecond()).unwrap()));

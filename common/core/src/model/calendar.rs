@@ -2,12 +2,11 @@
 //! zones and daylight saving time.
 
 use crate::model::{Rule, Schedule, Time};
-use chrono::{DateTime, Utc};
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
 use jiff::civil;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
-use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, Unit, Zoned};
+use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, Unit, ZonedDateTime};
 use std::fmt;
 use thiserror::Error;
 
@@ -155,8 +154,9 @@ fn read_start(text: &str, zone: Option<&TimeZone>) -> Result<(Time, String), Sch
     let local = pieces.date().to_datetime(pieces.time().unwrap_or(civil::Time::midnight()));
     let offset = pieces.to_numeric_offset();
     let offset_zone = offset.map_or(TimeZone::UTC, TimeZone::fixed);
-    let start =
-        local.to_zoned(zone.unwrap_or(&offset_zone).clone()).map_err(|error| invalid(&error))?;
+    let start = local
+        .to_zoned_datetime(zone.unwrap_or(&offset_zone).clone())
+        .map_err(|error| invalid(&error))?;
     let ms = start.timestamp().as_millisecond();
     let ms = u64::try_from(ms).map_err(|_| ScheduleError::TooEarly(text.into()))?;
     let offset = offset.filter(|offset| *offset != Offset::UTC);
@@ -261,19 +261,19 @@ impl Schedule {
     }
 }
 
-fn zoned(time: Time, zone: TimeZone) -> Option<Zoned> {
+fn zoned(time: Time, zone: TimeZone) -> Option<ZonedDateTime> {
     let ms = i64::try_from(time.0).ok()?;
-    Some(Timestamp::from_millisecond(ms).ok()?.to_zoned(zone))
+    Some(Timestamp::from_millisecond(ms).ok()?.to_zoned_datetime(zone))
 }
 
-fn to_time(zoned: &Zoned) -> Option<Time> {
+fn to_time(zoned: &ZonedDateTime) -> Option<Time> {
     u64::try_from(zoned.timestamp().as_millisecond()).ok().map(Time)
 }
 
 /// Returns the first `start + n * period` after `after`. Each repeat is computed from the start, so
 /// that a short month does not permanently shift a job on the 31st, nor a daylight saving gap a job
 /// at 02:30.
-fn next_repeat(start: &Zoned, period: &Span, after: Time) -> Option<Time> {
+fn next_repeat(start: &ZonedDateTime, period: &Span, after: Time) -> Option<Time> {
     let at = |n: i64| to_time(&start.checked_add(period.checked_mul(n).ok()?).ok()?);
     let first = to_time(start)?;
     // The period's length varies with daylight saving and months, so the repeat is found by binary
@@ -305,7 +305,7 @@ fn next_repeat(start: &Zoned, period: &Span, after: Time) -> Option<Time> {
 /// once, and a match in a gap fires at the end of the gap.
 fn next_match(cron: &Cron, zone: &TimeZone, after: Time) -> Option<Time> {
     let after = Timestamp::from_millisecond(i64::try_from(after.0).ok()?).ok()?;
-    let found = if cron.pattern.hours.is_all_set() {
+    let found = if cron.pattern.hours.values().len() == 24 {
         next_by_elapsed_time(cron, zone, after)?
     } else {
         next_by_wall_clock(cron, zone, after)?
@@ -351,8 +351,5 @@ fn next_by_wall_clock(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<
 
 /// Returns the next match in civil time, ignoring time zones.
 fn next_local(cron: &Cron, from: civil::DateTime) -> Option<civil::DateTime> {
-    let as_utc = Offset::UTC.to_timestamp(from).ok()?;
-    let as_utc: DateTime<Utc> = DateTime::from_timestamp(as_utc.as_second(), 0)?;
-    let next = cron.find_next_occurrence(&as_utc, false).ok()?;
-    Some(Offset::UTC.to_datetime(Timestamp::from_second(next.timestamp()).ok()?))
+    cron.find_next_occurrence(&from.with().subsec_nanosecond(0).build().ok()?, false).ok()
 }

@@ -2,8 +2,8 @@
 //! seconds later, and would wake the CPU on hosts whose addresses never change.
 
 use super::cluster_address::renewal_filter;
-use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, StreamExt};
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use rtnetlink::sys::AsyncSocket;
@@ -35,7 +35,7 @@ impl<S: Fn(&str) -> bool> AddressWatcher<S> {
         if let Err(error) = filtered {
             tracing::debug!(%error, "failed to filter address notifications");
         }
-        let socket = AbortOnDropHandle::new(tokio::spawn(socket));
+        let socket = AbortOnDropHandle::new(tokio::spawn(socket.map(drop)));
         let current = addresses(&skip);
         Ok(Self {
             notifications: messages.map(drop).boxed(),

@@ -125,7 +125,7 @@ table {table} {{
 async fn has_bridges_or_tunnels() -> io::Result<bool> {
     let (connection, handle, _) = new_connection()?;
     let serving = tokio::spawn(connection);
-    let links = handle.link().get().execute().try_collect::<Vec<LinkMessage>>().await;
+    let links = handle.link().dump().execute().try_collect::<Vec<LinkMessage>>().await;
     serving.abort();
     let needs_forwarding = |part: &LinkInfo| {
         matches!(part, LinkInfo::Kind(InfoKind::Bridge | InfoKind::Tun | InfoKind::Wireguard))

@@ -3,13 +3,15 @@
 use bramble_core::model::Ipv4Cidr;
 use futures_util::{TryStream, TryStreamExt};
 use nix::libc::{EADDRNOTAVAIL, ENODEV, ESRCH};
+use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::AddressAttribute;
 use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteFlags, RouteMessage, RouteMetric, RouteProtocol, RouteScope,
 };
 use rtnetlink::{
-    Handle, LinkBridge, LinkMessageBuilder, LinkUnspec, RouteMessageBuilder, new_connection,
+    Handle, LinkBridge, LinkMessageBuilder, LinkUnspec, NeighbourMessageBuilder,
+    RouteMessageBuilder, new_connection,
 };
 use std::fs;
 use std::io;
@@ -31,7 +33,7 @@ pub enum NetlinkError {
         operation: &'static str,
         name: String,
         #[source]
-        source: rtnetlink::Error,
+        source: Box<rtnetlink::Error>,
     },
     #[error("the interface {0} does not exist")]
     NoInterface(String),
@@ -43,7 +45,11 @@ impl NetlinkError {
         operation: &'static str,
         name: impl ToString,
     ) -> impl FnOnce(rtnetlink::Error) -> NetlinkError {
-        move |source| NetlinkError::Request { operation, name: name.to_string(), source }
+        move |source| NetlinkError::Request {
+            operation,
+            name: name.to_string(),
+            source: Box::new(source),
+        }
     }
 }
 
@@ -100,7 +106,7 @@ impl Route {
     }
 
     fn message(&self) -> RouteMessage {
-        let mut route = RouteMessageBuilder::<Ipv4Addr>::new()
+        let mut route = RouteMessageBuilder::<Ipv4Addr>::new_static()
             .destination_prefix(self.to.address(), self.to.prefix())
             .output_interface(self.interface)
             .protocol(RouteProtocol::from(ROUTE_PROTOCOL));
@@ -152,7 +158,7 @@ impl Netlink {
     /// Returns the index of an interface, if it exists.
     pub async fn index_of(&self, name: &str) -> Result<Option<u32>, NetlinkError> {
         // Query by name instead of dumping all links, since the list grows with every task.
-        let found = self.handle.link().get().match_name(name).execute().try_next().await;
+        let found = self.handle.link().dump().match_name(name).execute().try_next().await;
         let found = ignoring(ENODEV, found).map_err(NetlinkError::of("look up", name))?;
         Ok(found.map(|link| link.header.index))
     }
@@ -163,11 +169,11 @@ impl Netlink {
     }
 
     pub async fn links(&self) -> Result<Vec<LinkMessage>, NetlinkError> {
-        self.dump("interfaces", |handle| handle.link().get().execute()).await
+        self.dump("interfaces", |handle| handle.link().dump().execute()).await
     }
 
     pub async fn mtu_of(&self, index: u32) -> Result<Option<u32>, NetlinkError> {
-        let found = self.handle.link().get().match_index(index).execute().try_next().await;
+        let found = self.handle.link().dump().match_ifindex(index).execute().try_next().await;
         let found =
             ignoring(ENODEV, found).map_err(NetlinkError::of("look up interface", index))?;
         let mut attributes = found.into_iter().flat_map(|link| link.attributes);
@@ -195,25 +201,26 @@ impl Netlink {
         address: Ipv4Addr,
         prefix: u8,
     ) -> Result<(), NetlinkError> {
-        let add = self.handle.address().add(index, IpAddr::V4(address), prefix);
-        add.replace().execute().await.map_err(NetlinkError::of("set the address", address))?;
+        let add = self.handle.address().replace_ip(index, address.into(), prefix);
+        add.execute().await.map_err(NetlinkError::of("set the address", address))?;
         self.set_up(index).await
     }
 
     /// Removes an address. Succeeds if the interface does not have it.
     pub async fn remove_address(&self, at: InterfaceAddress) -> Result<(), NetlinkError> {
-        let mut request = self.handle.address().add(at.interface, at.address.into(), at.prefix);
-        let removed = self.handle.address().del(request.message_mut().clone()).execute().await;
+        let request = self.handle.address().del_ip(at.interface, at.address.into(), at.prefix);
+        let removed = request.execute().await;
         ignoring(EADDRNOTAVAIL, removed).map_err(NetlinkError::of("remove the address", at.address))
     }
 
     pub async fn set_up(&self, index: u32) -> Result<(), NetlinkError> {
-        let change = self.handle.link().change(LinkUnspec::new_with_index(index).up().build());
+        let change = self.handle.link().change(LinkUnspec::new_with_ifindex(index).up().build());
         change.execute().await.map_err(NetlinkError::of("bring up interface", index))
     }
 
     pub async fn set_mtu(&self, index: u32, mtu: u32) -> Result<(), NetlinkError> {
-        let change = self.handle.link().change(LinkUnspec::new_with_index(index).mtu(mtu).build());
+        let change =
+            self.handle.link().change(LinkUnspec::new_with_ifindex(index).mtu(mtu).build());
         change.execute().await.map_err(NetlinkError::of("set the MTU of interface", index))
     }
 
@@ -221,12 +228,12 @@ impl Netlink {
     pub async fn remove(&self, name: &str) -> Result<(), NetlinkError> {
         // The interface may disappear concurrently, along with its namespace or its peer.
         let Some(index) = self.index_of(name).await? else { return Ok(()) };
-        let removed = self.handle.link().del(index).execute().await;
+        let removed = self.handle.link().del_ifindex(index).execute().await;
         ignoring(ENODEV, removed).map_err(NetlinkError::of("remove", name))
     }
 
     pub async fn addresses(&self) -> Result<Vec<InterfaceAddress>, NetlinkError> {
-        let messages = self.dump("addresses", |handle| handle.address().get().execute()).await?;
+        let messages = self.dump("addresses", |handle| handle.address().dump().execute()).await?;
         let all = messages.into_iter().filter_map(|message| {
             let address = message.attributes.iter().find_map(|attribute| match attribute {
                 AddressAttribute::Local(IpAddr::V4(address)) => Some(*address),
@@ -246,8 +253,9 @@ impl Netlink {
 
     /// Returns the IPv4 routes of all routing tables.
     pub async fn routes(&self) -> Result<Vec<Route>, NetlinkError> {
-        let request = RouteMessageBuilder::<Ipv4Addr>::new().build();
-        let messages = self.dump("routes", |handle| handle.route().get(request).execute()).await?;
+        let request =
+            |handle: &Handle| handle.route().dump().match_family(AddressFamily::Inet).execute();
+        let messages = self.dump("routes", request).await?;
         // The kernel also lists what it has cached about single hosts, such as their path MTU.
         let routes =
             messages.iter().filter(|route| !route.header.flags.contains(RouteFlags::Cloned));
@@ -256,7 +264,7 @@ impl Netlink {
 
     /// Adds a route, or replaces the route to the same destination.
     pub async fn add_route(&self, route: &Route) -> Result<(), NetlinkError> {
-        let added = self.handle.route().add(route.message()).replace().execute().await;
+        let added = self.handle.route().replace(route.message()).execute().await;
         added.map_err(NetlinkError::of("add the route to", route.to))
     }
 
@@ -265,7 +273,7 @@ impl Netlink {
         const LOCAL_TABLE: u8 = 255;
         let mut message = route.message();
         message.header.table = LOCAL_TABLE;
-        let added = self.handle.route().add(message).replace().execute().await;
+        let added = self.handle.route().replace(message).execute().await;
         added.map_err(NetlinkError::of("add the route to", route.to))
     }
 
@@ -276,15 +284,16 @@ impl Netlink {
     }
 
     pub async fn set_default_route(&self, gateway: Ipv4Addr) -> Result<(), NetlinkError> {
-        let route = RouteMessageBuilder::<Ipv4Addr>::new().gateway(gateway).build();
-        let added = self.handle.route().add(route).replace().execute().await;
+        let route = RouteMessageBuilder::<Ipv4Addr>::new_static().gateway(gateway).build();
+        let added = self.handle.route().replace(route).execute().await;
         added.map_err(NetlinkError::of("add a default route via", gateway))
     }
 
     /// Adds a permanent ARP entry with the MAC address that [`hardware_address`] derives.
     pub async fn add_neighbor(&self, index: u32, ip: Ipv4Addr) -> Result<(), NetlinkError> {
-        let add = self.handle.neighbours().add(index, ip.into());
-        let added = add.link_layer_address(&hardware_address(ip)).replace().execute().await;
+        let entry = NeighbourMessageBuilder::new().ifindex(index).destination(ip.into());
+        let entry = entry.link_layer_address(&hardware_address(ip)).build();
+        let added = self.handle.neighbour().replace(entry).execute().await;
         added.map_err(NetlinkError::of("add the ARP entry for", ip))
     }
 
@@ -307,7 +316,9 @@ fn ignoring<T: Default>(
     result: Result<T, rtnetlink::Error>,
 ) -> Result<T, rtnetlink::Error> {
     match result {
-        Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code() == -errno => {
+        Err(rtnetlink::Error::NetlinkError(error))
+            if error.to_io().raw_os_error() == Some(errno) =>
+        {
             Ok(T::default())
         }
         other => other,

@@ -2,8 +2,10 @@
 
 use super::netlink::{Netlink, NetlinkError};
 use bramble_core::model::Ipv4Cidr;
-use rtnetlink::IpVersion;
+use rtnetlink::RuleMessageBuilder;
+use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
+use std::net::Ipv4Addr;
 
 /// Tailscale's rules start at 5210. The number also identifies the rule.
 const PRIORITY: u32 = 4977;
@@ -19,7 +21,11 @@ impl Netlink {
     /// The kernel rejects a change.
     pub async fn set_range_rule(&self, range: Option<Ipv4Cidr>) -> Result<(), NetlinkError> {
         // A kernel without policy routing cannot list rules.
-        let rules = self.dump("rules", |handle| handle.rule().get(IpVersion::V4).execute()).await;
+        let rules = self
+            .dump("rules", |handle| {
+                handle.rule().dump().match_family(AddressFamily::Inet).execute()
+            })
+            .await;
         let is_own = |rule: &RuleMessage| {
             let marks = [RuleAttribute::Priority(PRIORITY), RuleAttribute::SuppressPrefixLen(0)];
             marks.iter().all(|mark| rule.attributes.contains(mark))
@@ -38,10 +44,13 @@ impl Netlink {
             }
         }
         let Some(range) = missing else { return Ok(()) };
-        let add =
-            self.handle().rule().add().v4().destination_prefix(range.address(), range.prefix());
-        let mut add = add.table_id(MAIN_TABLE).action(RuleAction::ToTable).priority(PRIORITY);
-        add.message_mut().attributes.push(RuleAttribute::SuppressPrefixLen(0));
+        let rule = RuleMessageBuilder::<Ipv4Addr>::new()
+            .destination_prefix(range.address(), range.prefix())
+            .table_id(MAIN_TABLE)
+            .action(RuleAction::ToTable)
+            .priority(PRIORITY)
+            .suppress_prefix_len(0);
+        let add = self.handle().rule().add(rule.build());
         add.execute().await.map_err(NetlinkError::of("add the routing rule for", range))
     }
 }

@@ -267,7 +267,7 @@ mod tests {
         let anchor = certified_key(current_pem.expose()).expect("a pair").cert.remove(0);
         let mut roots = rustls::RootCertStore::empty();
         roots.add(anchor).expect("a root");
-        let provider = rustls::crypto::ring::default_provider().into();
+        let provider = bramble_io::tls_provider();
         let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), provider);
         let verifier = verifier.build().expect("a verifier");
         for cluster in ["2", "3", "4"] {

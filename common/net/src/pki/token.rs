@@ -4,8 +4,8 @@
 //! then 32 hex digits of secret and 8 of checksum. Users may type tokens by hand, so each kind of
 //! mistake has its own error message.
 
-use rand::TryRngCore;
-use rand::rngs::OsRng;
+use rand::TryRng;
+use rand::rngs::SysRng;
 use sha2::{Digest, Sha256};
 use std::fmt;
 use std::str::FromStr;
@@ -56,7 +56,7 @@ impl JoinToken {
     /// When the system provides no randomness.
     pub fn generate(ca_der: &[u8]) -> Result<JoinToken, TokenError> {
         let mut secret = [0; SECRET_BYTES];
-        OsRng.try_fill_bytes(&mut secret).map_err(|_| TokenError::Randomness)?;
+        SysRng.try_fill_bytes(&mut secret).map_err(|_| TokenError::Randomness)?;
         Ok(JoinToken { ca_sha256: Sha256::digest(ca_der).into(), secret, is_restricted: false })
     }
 

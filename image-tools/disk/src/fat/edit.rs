@@ -38,9 +38,7 @@ impl<D: Read + Write + Seek> Editor<D> {
         let mut bytes = vec![0; entries as usize * 4];
         disk.seek(SeekFrom::Start(start + geometry.table_position(0)))?;
         disk.read_exact(&mut bytes)?;
-        let words = bytes.chunks_exact(4);
-        let table =
-            words.map(|word| u32::from_le_bytes([word[0], word[1], word[2], word[3]])).collect();
+        let table = bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
         Ok(Self { disk, start, geometry, table })
     }
 
@@ -142,7 +140,7 @@ impl<D: Read + Write + Seek> Editor<D> {
     }
 
     fn insert(&mut self, directory: &mut Directory, entries: &[u8]) -> Result<(), FatError> {
-        let used = directory.bytes.chunks_exact(ENTRY).position(|entry| entry[0] == 0);
+        let used = directory.bytes.as_chunks::<ENTRY>().0.iter().position(|entry| entry[0] == 0);
         let at = used.map_or(directory.bytes.len(), |index| index * ENTRY);
         // There may be old data after the last entry, which must not be read as further entries.
         let end = at + entries.len();

@@ -158,7 +158,7 @@ pub struct DirEntry {
 pub fn read(directory: &[u8]) -> Vec<DirEntry> {
     let mut entries = Vec::new();
     let mut long_entries: Vec<&[u8]> = Vec::new();
-    for (index, entry) in directory.chunks_exact(ENTRY).enumerate() {
+    for (index, entry) in directory.as_chunks::<ENTRY>().0.iter().enumerate() {
         match (entry[0], entry[11]) {
             (0, _) => break,
             (REMOVED, _) => long_entries.clear(),

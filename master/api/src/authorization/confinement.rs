@@ -22,7 +22,7 @@ impl Confinement<'_> {
         let mut groups = self.login.permissions.iter().filter(|(_, role)| **role == Role::Deploy);
         let (group, _) = groups
             .find(|(group, role)| role_at(&[((*group).clone(), **role)].into(), path).is_some())?;
-        Some(group.as_str()).filter(|_| self.applies_to(path))
+        self.applies_to(path).then_some(group.as_str())
     }
 
     fn refuse(&self, missing: Vec<(&str, MissingGrant)>) -> Result<(), ApiError> {

@@ -43,7 +43,7 @@ pub(crate) struct Container<'a> {
 }
 
 pub(super) fn hash(text: &str) -> String {
-    format!("{:x}", Sha256::digest(text))
+    hex::encode(Sha256::digest(text))
 }
 
 /// Returns an ID that lasts as long as the instance. As in Docker, it starts with the default hostname, by

@@ -87,7 +87,7 @@ pub(crate) fn cookie(headers: &HeaderMap) -> Option<&str> {
 
 /// Returns the hash under which a token is stored. Tokens are random, so a fast hash is sufficient.
 pub(crate) fn token_hash(token: &Secret) -> String {
-    Sha256::digest(token.expose()).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(token.expose()))
 }
 
 fn secret(text: &str) -> Secret {

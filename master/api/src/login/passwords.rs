@@ -11,7 +11,7 @@ use bramble_core::model::{State, Time};
 use bramble_master::store::Store;
 use bramble_protocol::secret::Secret;
 use parking_lot::Mutex;
-use rand::RngCore;
+use rand::Rng;
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use bramble_core::command::Command;
 use bramble_core::level;
 use bramble_protocol::FIRST_USER_CODE;
 use bramble_protocol::secret::Secret;
-use rand::Rng;
+use rand::RngExt;
 use tokio::task::spawn_blocking;
 use yescrypt::{PasswordVerifier, Yescrypt};
 

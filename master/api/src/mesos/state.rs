@@ -215,7 +215,7 @@ fn masters(call: &RequestContext) -> Vec<Master> {
         let master_nodes = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
         let is_leader = call.shared.is_leader();
         let all: BTreeSet<&NodeId> =
-            master_nodes.map(|node| &node.id).chain(Some(local_id).filter(|_| is_leader)).collect();
+            master_nodes.map(|node| &node.id).chain(is_leader.then_some(local_id)).collect();
         let master = |id: &NodeId| {
             let agent_ip = state.agents.get(&id.agent()).map(|agent| agent.reach.ip.clone());
             let address = if id == local_id {

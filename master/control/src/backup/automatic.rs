@@ -20,7 +20,6 @@ use flate2::write::{DeflateDecoder, DeflateEncoder};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -152,8 +151,7 @@ impl AutomaticBackups {
     /// Reads a file past the page cache, which would hide corruption on a failing disk.
     fn decrypt(&self, path: &Path, output: &mut impl Write) -> io::Result<()> {
         let file = File::open(path)?;
-        let _only_a_hint =
-            posix_fadvise(file.as_raw_fd(), 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        let _only_a_hint = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
         self.cipher().open_all(file, output)
     }
 

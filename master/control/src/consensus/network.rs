@@ -152,6 +152,7 @@ pub(super) struct PeerNetwork {
 type CallError<E> = RPCError<RaftId, Peer, RaftError<RaftId, E>>;
 
 impl PeerNetwork {
+    #[expect(clippy::result_large_err, reason = "openraft defines the error")]
     async fn call<E: std::error::Error>(
         &self,
         request: RaftRequest,

@@ -188,6 +188,7 @@ pub async fn replay(config: &ConsensusConfig, index: u64) -> Result<StateSnapsho
 }
 
 /// Applies the entries after the snapshot, up to and including `until`.
+#[expect(clippy::result_large_err, reason = "openraft defines the error")]
 async fn apply_log(
     log: &mut LogStore,
     state_machine: &mut StateMachine,

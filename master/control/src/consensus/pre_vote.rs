@@ -15,7 +15,7 @@ use super::types::{LogId, Metrics};
 use bramble_core::model::NodeId;
 use openraft::ServerState;
 use openraft::error::Fatal;
-use rand::Rng;
+use rand::RngExt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};

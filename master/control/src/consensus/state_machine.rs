@@ -217,6 +217,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 }
 
 /// Runs `write` off the runtime's threads.
+#[expect(clippy::result_large_err, reason = "openraft defines the error")]
 async fn write_file<T: Send + 'static>(
     meta: Option<&SnapshotMeta>,
     write: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,

@@ -47,7 +47,7 @@ pub(super) struct Member {
 
 impl Member {
     pub(super) fn new(cluster_id: &str, name: &str) -> Self {
-        let id = |text: &str| format!("{:.16x}", Sha256::digest(text));
+        let id = |text: &str| hex::encode(&Sha256::digest(text)[..8]);
         Self { cluster_id: id(cluster_id), id: id(name), name: name.into() }
     }
 }

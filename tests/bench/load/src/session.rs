@@ -13,7 +13,7 @@ use bramble_protocol::peer::PeerRequest;
 use futures_util::future::select_ok;
 use parking_lot::Mutex;
 use quinn::{Connection, RecvStream};
-use rand::Rng;
+use rand::RngExt;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};

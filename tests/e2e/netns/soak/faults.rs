@@ -2,7 +2,7 @@
 
 use super::SURVIVOR;
 use bramble_tests::lab::Lab;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::thread::sleep;
 use std::time::Duration;

@@ -6,7 +6,7 @@ use crate::netns::cluster::{Cluster, sleep_app};
 use crate::scenarios::compose_files::project;
 use crate::scenarios::full_backup::{passphrase_file, text};
 use bramble_tests::{BusyboxImage, Node, Scheduler, eventually, shell_task};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use std::process::{Child, Stdio};

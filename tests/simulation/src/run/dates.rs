@@ -7,7 +7,7 @@ use crate::master::MasterNode;
 use crate::world::{MASTERS, World};
 use bramble_core::alerts::AlertKind;
 use bramble_core::date::{CLOCK_TOLERANCE_MS, DAY_MS};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 const OUTAGES: usize = 4;

@@ -6,7 +6,7 @@ use crate::faults::Fault;
 use crate::volumes::{Storage, VOLUMES};
 use crate::world::{NODES, World};
 use bramble_core::model::{VolumeId, VolumeRecord};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::time::Duration;
 

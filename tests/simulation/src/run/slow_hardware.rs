@@ -5,7 +5,7 @@ use super::{LIVENESS_TIMEOUT, Run};
 use crate::faults::Fault;
 use crate::net::Uplink;
 use crate::world::{MASTERS, NODES, World};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::ops::Range;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use crate::world::{MASTERS, NODES, World};
 use bramble_core::model::ReplicaState;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::ops::Range;
 use std::time::Duration;
 

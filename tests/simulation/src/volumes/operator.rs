@@ -13,7 +13,7 @@ use bramble_core::command::{AppChange, Command, VolumeChange};
 use bramble_core::model::*;
 use bramble_core::volumes::{movable_before_removal, promotion_before_removal, report_of};
 use bramble_master::propose::Propose;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 use std::sync::Arc;
 use std::time::Duration;

@@ -134,7 +134,8 @@ impl Worker {
     /// Encrypts packets from the interface and sends them.
     fn transmit(&mut self, now: Instant) {
         let Worker { tun, socket, peers, .. } = self;
-        let mut slots: Vec<_> = self.slots.bytes().chunks_exact_mut(SLOT_SIZE).collect();
+        let mut slots: Vec<_> =
+            self.slots.bytes().as_chunks_mut::<SLOT_SIZE>().0.iter_mut().collect();
         slots.truncate(SLOTS);
         let mut sizes = [0; SLOTS];
         let input = &mut self.input.bytes()[..VIRTIO_NET_HDR_LEN + PACKET_MAX];
@@ -161,10 +162,11 @@ impl Worker {
     /// Decrypts datagrams from the socket and writes the packets to the interface.
     fn receive(&mut self, now: Instant) {
         let Worker { tun, socket, peers, .. } = self;
-        let buffers = self.input.bytes().chunks_exact_mut(SLOT_SIZE).take(RECEIVE_BUFFERS);
-        let mut buffers: Vec<_> = buffers.map(IoSliceMut::new).collect();
+        let buffers =
+            self.input.bytes().as_chunks_mut::<SLOT_SIZE>().0.iter_mut().take(RECEIVE_BUFFERS);
+        let mut buffers: Vec<_> = buffers.map(|buffer| IoSliceMut::new(buffer)).collect();
         let mut meta = [RecvMeta::default(); RECEIVE_BUFFERS];
-        let slots = self.slots.bytes().chunks_exact_mut(SLOT_SIZE).take(SLOTS);
+        let slots = self.slots.bytes().as_chunks_mut::<SLOT_SIZE>().0.iter_mut().take(SLOTS);
         let mut slots: Vec<_> = slots.map(|bytes| Slot { bytes, length: 0 }).collect();
         let (mut used, mut total) = (0, 0);
         for _ in 0..READS_PER_TURN {

@@ -15,6 +15,8 @@ pub(in crate::acme) enum DnsError {
     #[error(transparent)]
     Message(#[from] ProtoError),
     #[error(transparent)]
+    Record(#[from] hickory_proto::serialize::txt::ParseError),
+    #[error(transparent)]
     Resolve(#[from] ResolveError),
     #[error(transparent)]
     Vault(#[from] VaultError),

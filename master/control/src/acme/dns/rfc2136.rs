@@ -55,13 +55,9 @@ fn parse_key(text: &str) -> Option<TSigner> {
     .ok()
 }
 
-fn record(proof: &Proof) -> RecordSet {
-    Record::from_rdata(
-        proof.name.clone(),
-        TTL_SECONDS,
-        RData::TXT(TXT::new(vec![proof.value.clone()])),
-    )
-    .into()
+fn record(proof: &Proof) -> Result<RecordSet, DnsError> {
+    let text = RData::TXT(TXT::try_from(proof.value.clone())?);
+    Ok(Record::from_rdata(proof.name.clone(), TTL_SECONDS, text).into())
 }
 
 impl<'a> Rfc2136<'a> {
@@ -73,7 +69,7 @@ impl<'a> Rfc2136<'a> {
     /// Adds the record, and returns the zone's name servers.
     pub async fn add(&self, proof: &Proof) -> Result<Vec<String>, DnsError> {
         let zone = self.zone(&proof.name).await?;
-        self.update(update_message::append(record(proof), zone.clone(), false, false)).await?;
+        self.update(update_message::append(record(proof)?, zone.clone(), false, false)).await?;
         let (listed, mut servers) = (ask(self.server, &zone, RecordType::NS).await?, Vec::new());
         for (name, server) in servers_in(&listed.answers) {
             // The host's resolver may not know the servers that are inside the zone.
@@ -92,7 +88,7 @@ impl<'a> Rfc2136<'a> {
 
     pub async fn remove(&self, proof: &Proof) -> Result<(), DnsError> {
         self.update(update_message::delete_by_rdata(
-            record(proof),
+            record(proof)?,
             self.zone(&proof.name).await?,
             false,
         ))

@@ -13,7 +13,7 @@ async fn write_forever(dir: &Path) {
     config.snapshot_every = 40;
     let (voter, store) = single(config).await;
     let from = names(&store).len();
-    for n in from.. {
+    for n in from..usize::MAX {
         propose(&voter, put(&format!("{n:06}"), 200)).await.expect("commits");
         println!("{ACKNOWLEDGED}{n}");
     }

@@ -8,7 +8,7 @@ use bramble_agent::volumes::{
 use bramble_core::model::{Snapshot, VolumeFormat};
 use bramble_net::{end_data, read_data, write_data};
 use bramble_protocol::volume::ContentHash;
-use rand::Rng;
+use rand::RngExt;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{MetadataExt, symlink};
