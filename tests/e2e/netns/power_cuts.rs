@@ -6,7 +6,7 @@ use crate::netns::cluster::{Cluster, hosts};
 use crate::netns::soak::setting;
 use bramble_tests::{Node, e2e, require_btrfs, require_programs, throughout, volume_app};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::PathBuf;
@@ -129,6 +129,17 @@ fn a_synced_write_is_moved_and_replicated_after_a_power_cut() {
     pair.power_off(owner);
     pair.fail_over_to(replica);
     assert_eq!(pair.master().shell("db", "cat data/*"), "moved\nreplicated\n");
+}
+
+#[e2e(slots = 3, seconds = 30)]
+fn a_move_reaches_a_node_that_has_just_rebooted() {
+    let mut pair = Pair::start("exec sleep 100000", "1h");
+    let (_, replica) = pair.settled();
+    pair.master().shell("db", "echo moved > data/file");
+    pair.cluster.lab.power_off(replica);
+    pair.power_on(replica);
+    pair.move_to(replica);
+    assert_eq!(pair.master().shell("db", "cat data/file"), "moved\n");
 }
 
 #[e2e(full, slots = 4, seconds = 150)]

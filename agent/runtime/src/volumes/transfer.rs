@@ -3,7 +3,7 @@
 use super::VolumeError;
 use super::disk::{Pace, Source};
 use super::headroom::Headroom;
-use super::programs::unless_stalled;
+use super::programs::{STALL_TIMEOUT, unless_stalled};
 use super::read_locks::SendLock;
 use super::replication::set_replica;
 use super::roles::delete_unmountable;
@@ -40,13 +40,16 @@ pub(super) struct Sender<'a> {
 pub(super) async fn expect_frame<T: DeserializeOwned>(
     receive: &mut dyn Incoming,
 ) -> Result<T, VolumeError> {
-    unless_stalled(await_frame(receive)).await
+    unless_stalled(read_frame(receive)).await?.ok_or_else(stream_closed)
 }
 
 /// Waits without a limit, for a node that is reading a whole volume. The leader ends a move whose node fails.
 async fn await_frame<T: DeserializeOwned>(receive: &mut dyn Incoming) -> Result<T, VolumeError> {
-    let frame = read_frame(receive).await.map_err(VolumeError::transfer)?;
-    frame.ok_or_else(|| VolumeError::transfer("the other node closed the stream"))
+    read_frame(receive).await.map_err(VolumeError::transfer)?.ok_or_else(stream_closed)
+}
+
+fn stream_closed() -> VolumeError {
+    VolumeError::transfer("the other node closed the stream")
 }
 
 impl<'a> Sender<'a> {
@@ -61,13 +64,29 @@ impl<'a> Sender<'a> {
     }
 
     async fn open(&self) -> Result<(Stream, Vec<Snapshot>), VolumeError> {
-        let (mut send, mut receive) = self.volume.dial(self.to).await?;
-        let request = TransferRequest { id: self.volume.id.clone(), epoch: self.epoch };
-        unless_stalled(write_frame(&mut send, &PeerRequest::Volume(request))).await?;
-        let offer: TransferOffer = expect_frame(&mut *receive).await?;
+        // A link to a node that has just rebooted fails at its first use, and the next dial replaces it.
+        let (stream, offer) = match self.request_offer().await? {
+            Ok(response) => response,
+            Err(_) => self.request_offer().await??,
+        };
         let theirs = offer.map_err(VolumeError::Remote)?;
         super::reversion::compare(self.volume, self.epoch, (self.to, &theirs))?;
-        Ok(((send, receive), theirs))
+        Ok((stream, theirs))
+    }
+
+    /// Returns the inner error if the stream has failed, and the outer one if the node is unreachable or silent.
+    async fn request_offer(
+        &self,
+    ) -> Result<Result<(Stream, TransferOffer), VolumeError>, VolumeError> {
+        let (mut send, mut receive) = self.volume.dial(self.to).await?;
+        let id = self.volume.id.clone();
+        let request = PeerRequest::Volume(TransferRequest { id, epoch: self.epoch });
+        let exchange = async {
+            write_frame(&mut send, &request).await.map_err(VolumeError::transfer)?;
+            let offer = await_frame(&mut *receive).await?;
+            Ok(((send, receive), offer))
+        };
+        tokio::time::timeout(STALL_TIMEOUT, exchange).await.map_err(VolumeError::transfer)
     }
 
     /// Checks that the receiver accepts data, and returns its snapshots.
