@@ -10,12 +10,14 @@ use super::proposer::Proposer;
 use super::raft_config;
 use super::rejoin::WatchedLink;
 use super::reversion::ReversionGuard;
+use super::snapshot_transfer::SnapshotReceiver;
 use super::space::DiskSpace;
 use super::state_machine::StateMachine;
 use super::stores::Stores;
 use super::supervise::{Leadership, Supervisor};
 use super::types::{Raft, RaftId, StoredMembership, Vote};
 use crate::store::Store;
+use openraft::rt::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -35,6 +37,7 @@ pub(super) struct Voter {
     pub space: DiskSpace,
     pub store: Arc<Store>,
     pub state_machine: StateMachine,
+    pub snapshot_receiver: SnapshotReceiver,
     pub peers: Arc<dyn PeerLink>,
     pub reversion: Arc<ReversionGuard>,
     pub election: Arc<ElectionState>,
@@ -48,7 +51,7 @@ pub(super) struct Voter {
 impl Voter {
     /// Returns the latest membership, which may not be committed yet.
     pub fn membership(&self) -> Arc<StoredMembership> {
-        self.raft.metrics().borrow().membership_config.clone()
+        self.raft.metrics().borrow_watched().membership_config.clone()
     }
 }
 
@@ -82,14 +85,14 @@ impl Engine {
         let (stopping, announced_commit) = (network.stopping(), network.announced_commit());
         let raft_config = raft_config::config(config.snapshot_every);
         let raft = Raft::new(id, raft_config, network, log, state_machine.clone()).await;
-        let raft = raft.map_err(start_error)?;
+        let raft = raft.map_err(|error| ConsensusError::Start(Box::new(error)))?;
         let membership = raft.with_raft_state(|state| state.membership_state.effective().clone());
         let membership = membership.await.map_err(start_error)?;
         // During replay, the log may contain an old membership in which this master is the only
         // voter.
         let is_sole_voter = membership.voter_ids().eq([id]) && !disk.watermark().is_recovering();
         if is_sole_voter {
-            raft.trigger().elect().await.map_err(start_error)?;
+            raft.trigger().elect(false).await.map_err(start_error)?;
         }
         let voter = Arc::new(Voter {
             id,
@@ -98,6 +101,7 @@ impl Engine {
             space: config.space(),
             store,
             state_machine,
+            snapshot_receiver: SnapshotReceiver::new(snapshots.clone()),
             peers: peers.clone(),
             reversion,
             election,

@@ -5,9 +5,7 @@ use super::lock::LockError;
 use super::log_store::LogError;
 use super::record::RecordError;
 use super::snapshot::SnapshotError;
-use super::types::{RaftId, StorageError};
 use bramble_core::model::NodeId;
-use openraft::error::Fatal;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -50,7 +48,7 @@ pub enum ConsensusError {
     )]
     SnapshotMissing { dir: PathBuf, purged: u64, snapshot: Option<u64> },
     #[error("failed to start Raft")]
-    Start(#[source] Box<Fatal<RaftId>>),
+    Start(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("failed to bootstrap the cluster")]
     Bootstrap(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("failed to encode or decode the cluster state")]
@@ -76,7 +74,7 @@ pub enum ConsensusError {
     #[error("this node is already the only master. Start it with `bramble up`")]
     AlreadyOnlyMaster,
     #[error("failed to read or write the Raft log")]
-    Storage(#[source] Box<StorageError>),
+    Storage(#[source] io::Error),
     #[error("failed to write the Raft snapshot")]
     WriteSnapshot(#[source] SnapshotError),
     #[error("no leader elected within {0:?}")]

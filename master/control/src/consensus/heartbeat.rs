@@ -5,15 +5,17 @@
 //! only delay elections and confirm reads, so they cannot affect the log.
 
 use super::engine::Voter;
-use super::network::{RaftReply, RaftRequest};
+use super::network::{AppendReply, RaftReply, RaftRequest};
 use super::quorum;
 use super::types::{Metrics, RaftId, TypeConfig, Vote};
 use bramble_core::level;
 use bramble_core::model::NodeId;
 use futures_util::StreamExt;
+use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
 use openraft::ServerState;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
+use openraft::rt::WatchReceiver;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +57,7 @@ impl Voter {
             let own = vote.filter(|vote| vote.committed && vote.leader_id.node_id == self.id);
             tokio::select! {
                 _ = votes.changed() => {}
-                () = self.lead(own.unwrap_or_default()), if own.is_some() => {}
+                Some(()) = OptionFuture::from(own.map(|vote| self.lead(vote))) => {}
             }
         }
     }
@@ -64,7 +66,7 @@ impl Voter {
     pub(super) async fn heartbeat(&self, peer: NodeId, vote: Vote) -> Response {
         let call = self.peers.call(&peer, RaftRequest::Append(request(vote)));
         match timeout(QUORUM_TIMEOUT, call).await {
-            Ok(Ok(RaftReply::Append(AppendEntriesResponse::HigherVote(_)))) => Response::HigherVote,
+            Ok(Ok(RaftReply::Append(AppendReply::HigherVote(_)))) => Response::HigherVote,
             Ok(Ok(RaftReply::Append(_))) => Response::Acknowledged,
             _ => Response::None,
         }
@@ -112,7 +114,7 @@ impl Voter {
                 }
                 _ = ticks.tick() => {}
             }
-            if metrics.wait_for(has_followers).await.is_err() {
+            if metrics.wait_until(has_followers).await.is_err() {
                 return std::future::pending().await;
             }
             let membership = self.membership();

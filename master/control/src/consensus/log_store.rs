@@ -12,17 +12,18 @@ use super::record::{
     self, COMMITTED_KEY, ENTRIES_BEGIN, ENTRIES_END, PURGED_KEY, RecordError, VOTE_KEY,
 };
 use super::snapshot::Snapshots;
-use super::types::{Entry, LogId, StorageError, StorageIoError, TypeConfig, Vote};
+use super::types::{Entry, LogId, TypeConfig, Vote};
 use super::watermark::{Damage, next_index};
 use bramble_protocol::codec::{self, CodecError};
 use bramble_storage::record_checksum;
-use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
-use openraft::{AnyError, OptionalSend, RaftLogReader};
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::{OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
 use std::fmt::Debug;
+use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -334,19 +335,21 @@ fn put_marker<T: Serialize>(changes: &mut Changes, key: &[u8], value: &T) -> Res
     Ok(())
 }
 
-fn read_error(error: LogError) -> StorageError {
-    StorageIoError::read_logs(AnyError::new(&error)).into()
-}
-
-fn write_error(error: LogError) -> StorageError {
-    StorageIoError::write_logs(AnyError::new(&error)).into()
+impl From<LogError> for io::Error {
+    fn from(error: LogError) -> Self {
+        io::Error::other(error)
+    }
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.load(Self::vote).await?)
+    }
+
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         let start = match range.start_bound() {
             Bound::Included(start) => *start,
             Bound::Excluded(start) => start.saturating_add(1),
@@ -357,85 +360,74 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
-        self.entries(start, end, usize::MAX).await.map_err(read_error)
+        Ok(self.entries(start, end, usize::MAX).await?)
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry>, StorageError> {
-        self.entries(start, end, READ_BYTES_MAX).await.map_err(read_error)
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        Ok(self.entries(start, end, READ_BYTES_MAX).await?)
     }
 }
 
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = LogStore;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
-        self.load(Self::state).await.map_err(read_error)
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
+        Ok(self.load(Self::state).await?)
     }
 
     async fn get_log_reader(&mut self) -> LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
         self.election.observe(vote);
         let saved = self.commit(move |log| log.write_vote(&vote)).await;
         // The candidate gets one election timeout to win, starting now.
         self.election.record_activity();
-        saved.map_err(|e| StorageIoError::write_vote(AnyError::new(&e)).into())
+        Ok(saved?)
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        self.load(Self::vote).await.map_err(|e| StorageIoError::read_vote(AnyError::new(&e)).into())
-    }
-
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         *self.committed.lock() = committed;
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let pending = *self.committed.lock();
         match pending {
             Some(committed) => Ok(Some(committed)),
-            None => self.load(|log| log.marker(COMMITTED_KEY)).await.map_err(read_error),
+            None => Ok(self.load(|log| log.marker(COMMITTED_KEY)).await?),
         }
     }
 
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<TypeConfig>,
-    ) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let entries = entries.into_iter().collect();
         // openraft stops after this error, so the callback may be dropped.
-        self.commit(move |log| log.write_entries(entries)).await.map_err(write_error)?;
-        callback.log_io_completed(Ok(()));
+        self.commit(move |log| log.write_entries(entries)).await?;
+        callback.io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let from = next_index(last);
         // Sync the lowered watermark first: sled may persist the removal at any time, and the log
         // must never be behind the watermark.
-        self.commit(move |log| log.forget_from(log_id.index)).await.map_err(write_error)?;
-        self.commit(move |log| log.remove_from(log_id.index)).await.map_err(write_error)
+        self.commit(move |log| log.forget_from(from)).await?;
+        Ok(self.commit(move |log| log.remove_from(from)).await?)
     }
 
-    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         // openraft purges the log while another task is still installing a received snapshot.
         if let Some(snapshots) = &self.snapshots
             && !snapshots.wait_until_covered(log_id.index).await
         {
-            return Err(write_error(LogError::NoSnapshot(log_id.index)));
+            return Err(LogError::NoSnapshot(log_id.index).into());
         }
-        self.commit(move |log| log.remove_upto(log_id)).await.map_err(write_error)
+        Ok(self.commit(move |log| log.remove_upto(log_id)).await?)
     }
 }

@@ -42,6 +42,7 @@ mod reversion;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 mod snapshot;
+mod snapshot_transfer;
 mod space;
 mod state_machine;
 mod step_down;
@@ -56,9 +57,7 @@ mod tests;
 pub use error::ConsensusError;
 pub use lock::LockError;
 pub use members::Members;
-pub use network::{
-    NoPeers, PeerError, PeerFuture, PeerLink, RaftReply, RaftRequest, SnapshotChunk,
-};
+pub use network::{NoPeers, PeerError, PeerFuture, PeerLink, RaftReply, RaftRequest};
 pub use offline::{Recovery, StateSnapshot, is_log_lost, recover, replay, restore_snapshot};
 pub use snapshot::{Octets, SnapshotError};
 pub use step_down::StepDownError;
@@ -74,6 +73,7 @@ use bramble_storage::Reserve;
 use election_state::ElectionState;
 use engine::{Engine, Voter};
 use lock::DirLock;
+use openraft::rt::WatchReceiver;
 use parking_lot::{Mutex, RwLock};
 use proposer::Proposer;
 use read_gate::HeartbeatRounds;
@@ -167,7 +167,7 @@ impl Consensus {
     /// Opens or creates the voter in `config.dir`, recovers its state and starts it.
     ///
     /// On return, the store contains all entries that were known to be committed. A single voter
-    /// that was the leader before becomes the leader again immediately.
+    /// starts its election immediately.
     ///
     /// # Errors
     /// [`ConsensusError::Lock`] if another process uses the directory, or the error from opening
@@ -315,7 +315,7 @@ impl Consensus {
     pub async fn handle(&self, request: RaftRequest) -> RaftReply {
         match self.voter() {
             Some(voter) => voter.handle(request).await,
-            None => RaftReply::Stopped(openraft::error::Fatal::Stopped),
+            None => RaftReply::DECLINED,
         }
     }
 
@@ -387,7 +387,7 @@ impl Consensus {
 
     /// Returns a copy of Raft's latest metrics. Holding a borrow instead would block Raft.
     fn metrics(&self) -> Option<Metrics> {
-        self.raft().ok().map(|raft| raft.metrics().borrow().clone())
+        self.raft().ok().map(|raft| raft.metrics().borrow_watched().clone())
     }
 
     /// Returns whether this master was the only member when it started, or was about to bootstrap

@@ -3,35 +3,27 @@
 //! Peers are identified by their keys; the link finds and authenticates them. The link keeps its
 //! connections open, because openraft creates a new client for every vote and every leader check.
 
-use super::snapshot::Octets;
-use super::types::{LogId, Peer, RaftId, SnapshotMeta, TypeConfig, Vote};
+use super::snapshot_transfer::{self, SnapshotChunk, SnapshotMismatch};
+use super::types::{LogId, Peer, RaftId, Snapshot, TypeConfig, Vote};
 use bramble_core::model::NodeId;
-use openraft::error::{
-    Fatal, InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, SnapshotMismatch,
-    Unreachable,
-};
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 use thiserror::Error;
 use tokio_util::sync::CancellationToken;
-
-/// Delay before an unreachable peer is retried.
-const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(200);
 
 /// A request from one master to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum RaftRequest {
     Append(AppendEntriesRequest<TypeConfig>),
-    Vote(VoteRequest<RaftId>),
+    Vote(VoteRequest<TypeConfig>),
     Snapshot(SnapshotChunk),
     /// Asks whether a candidate with this last log id would get a vote. Has no side effects.
     PreVote(Option<LogId>),
@@ -44,34 +36,55 @@ pub enum RaftRequest {
     Position,
 }
 
-/// Part of a snapshot that is being sent.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct SnapshotChunk {
-    pub vote: Vote,
-    pub meta: SnapshotMeta,
-    /// Byte offset of `data` in the snapshot.
-    pub offset: u64,
-    pub data: Octets,
-    /// Whether this is the last chunk.
-    pub done: bool,
-}
-
 /// The response to a [`RaftRequest`], with the matching variant.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum RaftReply {
-    Append(AppendEntriesResponse<RaftId>),
-    Vote(VoteResponse<RaftId>),
-    Snapshot(InstallSnapshotResponse<RaftId>),
+    Append(AppendReply),
+    Vote(VoteResponse<TypeConfig>),
+    Snapshot(SnapshotResponse<TypeConfig>),
     /// The chunk does not follow the previous chunk, so the transfer must restart.
     SnapshotMismatch(SnapshotMismatch),
     PreVote(bool),
-    /// Raft has stopped on the other master.
-    Stopped(Fatal<RaftId>),
+    /// The other master cannot handle the request now, or Raft has stopped there.
+    Stopped(Stopped),
     /// The other master has lost its log and does not participate until it is readmitted.
     LogLost,
     Readmitted,
     DiskWorks,
     Applied(u64),
+}
+
+impl RaftReply {
+    pub const DECLINED: Self = Self::Stopped(Stopped::Stopped);
+}
+
+/// The body of [`RaftReply::Stopped`]. A reply with another body fails its request just the same.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Stopped {
+    Stopped,
+}
+
+/// The response to an append request.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum AppendReply {
+    Success,
+    /// The entries up to this one were accepted.
+    PartialSuccess(Option<LogId>),
+    /// The log does not contain the entry that precedes those of the request.
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl AppendReply {
+    /// Returns the reply to a request that ends with the entry `last`.
+    pub(super) fn new(result: AppendResult<TypeConfig>, last: Option<LogId>) -> Self {
+        match result {
+            Ok(accepted) if accepted == last => Self::Success,
+            Ok(accepted) => Self::PartialSuccess(accepted),
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
 }
 
 /// Why a request to a peer failed.
@@ -137,89 +150,84 @@ impl Network {
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerNetwork;
 
-    async fn new_client(&mut self, target: RaftId, node: &Peer) -> PeerNetwork {
-        PeerNetwork { network: self.clone(), target, peer: node.id.clone() }
+    async fn new_client(&mut self, _target: RaftId, node: &Peer) -> PeerNetwork {
+        PeerNetwork { network: self.clone(), peer: node.id.clone() }
     }
 }
 
 /// openraft's client for one peer.
 pub(super) struct PeerNetwork {
     network: Network,
-    target: RaftId,
     peer: NodeId,
 }
 
-type CallError<E> = RPCError<RaftId, Peer, RaftError<RaftId, E>>;
+/// The only failure of a request. It makes openraft pause before the next attempt.
+pub(super) type CallError = Unreachable<TypeConfig>;
 
 impl PeerNetwork {
-    #[expect(clippy::result_large_err, reason = "openraft defines the error")]
-    async fn call<E: std::error::Error>(
-        &self,
-        request: RaftRequest,
-    ) -> Result<RaftReply, CallError<E>> {
+    pub async fn call(&self, request: RaftRequest) -> Result<RaftReply, CallError> {
         let Network { link, stopping, .. } = &self.network;
         let reply = stopping.run_until_cancelled(link.call(&self.peer, request)).await;
         match reply.unwrap_or_else(|| Err(PeerError::NoLink(self.peer.clone()))) {
-            // Unreachable makes openraft pause before the next attempt.
             Ok(RaftReply::Stopped(_) | RaftReply::LogLost) => {
-                let error = PeerError::Declined(self.peer.clone());
-                Err(RPCError::Unreachable(Unreachable::new(&error)))
+                Err(Unreachable::new(&PeerError::Declined(self.peer.clone())))
             }
-            Ok(reply) => Ok(reply),
-            Err(error) => Err(RPCError::Unreachable(Unreachable::new(&error))),
+            reply => reply.map_err(|error| Unreachable::new(&error)),
         }
     }
 
-    fn wrong_reply<E: std::error::Error>(&self, request: &'static str) -> CallError<E> {
-        let error = PeerError::WrongReply { peer: self.peer.clone(), asked: request };
-        RPCError::Network(NetworkError::new(&error))
+    pub fn wrong_reply(&self, request: &'static str) -> CallError {
+        Unreachable::new(&PeerError::WrongReply { peer: self.peer.clone(), asked: request })
     }
 }
 
-impl RaftNetwork<TypeConfig> for PeerNetwork {
+impl RaftNetworkV2<TypeConfig> for PeerNetwork {
+    type SnapshotData = std::fs::File;
+
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<RaftId>, CallError<openraft::error::Infallible>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let commit = rpc.leader_commit.map_or(0, |id| id.index);
         self.network.announced_commit.fetch_max(commit, Ordering::SeqCst);
-        match self.call(RaftRequest::Append(rpc)).await? {
-            RaftReply::Append(response) => Ok(response),
-            _ => Err(self.wrong_reply("append")),
+        let (previous, last) = (rpc.prev_log_id, rpc.last_log_id());
+        match (self.call(RaftRequest::Append(rpc)).await?, previous) {
+            (RaftReply::Append(AppendReply::Success), _) => Ok(Ok(last)),
+            (RaftReply::Append(AppendReply::PartialSuccess(accepted)), _) => Ok(Ok(accepted)),
+            (RaftReply::Append(AppendReply::Conflict), Some(log_id)) => {
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
+            }
+            (RaftReply::Append(AppendReply::HigherVote(vote)), _) => {
+                Ok(Err(AppendError::HigherVote(vote)))
+            }
+            _ => Err(self.wrong_reply("append").into()),
         }
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        rpc: InstallSnapshotRequest<TypeConfig>,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<RaftId>, CallError<InstallSnapshotError>> {
-        let InstallSnapshotRequest { vote, meta, offset, data, done } = rpc;
-        let chunk = SnapshotChunk { vote, meta, offset, data: Octets(data), done };
-        match self.call(RaftRequest::Snapshot(chunk)).await? {
-            RaftReply::Snapshot(response) => Ok(response),
-            RaftReply::SnapshotMismatch(mismatch) => {
-                let error = RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch));
-                Err(RPCError::RemoteError(RemoteError::new(self.target, error)))
-            }
-            _ => Err(self.wrong_reply("snapshot")),
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        tokio::select! {
+            biased;
+            closed = cancel => Err(closed.into()),
+            sent = snapshot_transfer::send(self, vote, snapshot) => Ok(sent?),
         }
     }
 
     async fn vote(
         &mut self,
-        rpc: VoteRequest<RaftId>,
+        rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<VoteResponse<RaftId>, CallError<openraft::error::Infallible>> {
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         match self.call(RaftRequest::Vote(rpc)).await? {
             RaftReply::Vote(response) => Ok(response),
-            _ => Err(self.wrong_reply("vote")),
+            _ => Err(self.wrong_reply("vote").into()),
         }
-    }
-
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(UNREACHABLE_BACKOFF))
     }
 }
 

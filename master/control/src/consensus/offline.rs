@@ -15,15 +15,16 @@ use super::log_store::LogStore;
 use super::snapshot::{Contents, Snapshots};
 use super::state_machine::StateMachine;
 use super::stores::{self, LOG_DIR, SNAPSHOTS_DIR, Stores, io_error};
-use super::types::{LogId, Peer, RaftId, StorageError, StoredMembership, Vote, raft_id};
+use super::types::{Peer, RaftId, StoredMembership, Vote, log_id, raft_id};
 use super::watermark::Watermark;
 use bramble_core::command::{self, Command};
 use bramble_core::model::{AgentId, Node, NodeId, NodeRole, NodeTombstone, State, Time};
 use bramble_core::{level, state_machine};
 use bramble_storage::WatermarkFile;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
-use openraft::{CommittedLeaderId, Membership, RaftLogReader};
-use std::collections::{BTreeMap, BTreeSet};
+use openraft::{Membership, RaftLogReader};
+use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 /// Minimum index jump, which exceeds the number of entries that a master ever writes.
@@ -150,8 +151,7 @@ pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, 
         return Err(ConsensusError::LogLost);
     }
     let mut log = LogStore::new(disk);
-    let failed = |error: StorageError| ConsensusError::Storage(Box::new(error));
-    apply_log(&mut log, &mut state_machine, u64::MAX).await.map_err(failed)?;
+    apply_log(&mut log, &mut state_machine, u64::MAX).await.map_err(ConsensusError::Storage)?;
     let Contents { last_applied, membership, state } = state_machine.contents();
     let Some(last_applied) = last_applied.filter(|_| state.cluster.is_some()) else {
         return Err(ConsensusError::Empty { dir: dir.clone() });
@@ -166,7 +166,7 @@ pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, 
     if !state.holds_data_key(node) {
         return Err(ConsensusError::NoDataKey);
     }
-    let vote = log.read_vote().await.map_err(failed)?;
+    let vote = log.read_vote().await.map_err(ConsensusError::Storage)?;
     let voted_term = vote.map_or(0, |vote| vote.leader_id.term);
     let term = voted_term.max(last_applied.leader_id.term) + 1;
     let (last_index, last_change) = (last_applied.index, state.now);
@@ -183,17 +183,16 @@ pub async fn replay(config: &ConsensusConfig, index: u64) -> Result<StateSnapsho
     let _lock = DirLock::acquire(&config.dir)?;
     let Stores { disk, mut state_machine, .. } = stores::open(config, state_machine::apply)?;
     let applied = apply_log(&mut LogStore::new(disk), &mut state_machine, index).await;
-    applied.map_err(|error| ConsensusError::Storage(Box::new(error)))?;
+    applied.map_err(ConsensusError::Storage)?;
     Ok(StateSnapshot(state_machine.contents()))
 }
 
 /// Applies the entries after the snapshot, up to and including `until`.
-#[expect(clippy::result_large_err, reason = "openraft defines the error")]
 async fn apply_log(
     log: &mut LogStore,
     state_machine: &mut StateMachine,
     until: u64,
-) -> Result<(), StorageError> {
+) -> io::Result<()> {
     let last = log.get_log_state().await?.last_log_id.map_or(0, |id| id.index).min(until);
     let (applied, _) = state_machine.applied_state().await?;
     let mut next = applied.map_or(0, |id| id.index + 1);
@@ -201,7 +200,7 @@ async fn apply_log(
         let entries =
             log.try_get_log_entries(next..(next + APPLY_BATCH_SIZE).min(last + 1)).await?;
         let Some(batch_end) = entries.last().map(|entry| entry.log_id.index) else { break };
-        state_machine.apply(entries).await?;
+        entries.into_iter().for_each(|entry| drop(state_machine.apply_entry(entry)));
         next = batch_end + 1;
     }
     Ok(())
@@ -221,9 +220,9 @@ async fn write_single_voter_snapshot(
     if state.supports(level::KV) {
         state.kv.skip_to(index);
     }
-    let log_id = LogId::new(CommittedLeaderId::new(term, id), index);
+    let log_id = log_id(term, id, index);
     let peers = BTreeMap::from([(id, Peer { id: node.clone() })]);
-    let membership = Membership::new(vec![BTreeSet::from([id])], peers);
+    let membership = Membership::from(peers);
     let contents = Contents {
         last_applied: Some(log_id),
         membership: StoredMembership::new(Some(log_id), membership),
@@ -231,7 +230,7 @@ async fn write_single_voter_snapshot(
     };
     let bytes = contents.encode().map_err(ConsensusError::WriteSnapshot)?;
     let vote = log.save_vote(&Vote::new(term, id)).await;
-    vote.map_err(|error| ConsensusError::Storage(Box::new(error)))?;
+    vote.map_err(ConsensusError::Storage)?;
     snapshots.write(&contents.meta(), &bytes).map_err(ConsensusError::WriteSnapshot)?;
     Ok(removed)
 }

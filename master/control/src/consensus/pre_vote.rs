@@ -14,7 +14,7 @@ use super::quorum;
 use super::types::{LogId, Metrics};
 use bramble_core::model::NodeId;
 use openraft::ServerState;
-use openraft::error::Fatal;
+use openraft::rt::WatchReceiver;
 use rand::RngExt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,13 +34,13 @@ impl Voter {
             metrics.state != ServerState::Leader && voters.any(|voter| voter == self.id)
         };
         let mut not_before = Instant::now() + self.election.profile().election_timeout();
-        while metrics.wait_for(is_eligible).await.is_ok() {
+        while metrics.wait_until(is_eligible).await.is_ok() {
             let expires_at = self.election.expires_at().unwrap_or(not_before);
             let delay = rand::rng().random_range(Duration::ZERO..self.election.profile().spread());
             sleep_until(expires_at.max(not_before) + delay).await;
             if self.may_campaign() && self.win_pre_vote().await && self.may_campaign() {
                 // These only fail if Raft has stopped. The second returns once the vote is on disk.
-                let _ = self.raft.trigger().elect().await;
+                let _ = self.raft.trigger().elect(false).await;
                 let _ = self.raft.with_raft_state(|_| ()).await;
             }
             not_before = Instant::now() + RETRY_DELAY;
@@ -73,8 +73,8 @@ impl Voter {
     /// Grants a pre-vote if this master has no live leader, could vote at once, and has no later
     /// entry than the candidate.
     pub(super) fn pre_vote(&self, candidate_last: Option<LogId>) -> RaftReply {
-        if self.raft.metrics().borrow().running_state.is_err() {
-            return RaftReply::Stopped(Fatal::Stopped);
+        if self.raft.metrics().borrow_watched().running_state.is_err() {
+            return RaftReply::DECLINED;
         }
         let is_free = self.election.has_expired() && !self.disk.is_writing();
         RaftReply::PreVote(is_free && candidate_last >= self.disk.watermark().last)

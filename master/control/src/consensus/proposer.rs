@@ -7,7 +7,7 @@
 use super::engine::Voter;
 use super::space::DiskSpace;
 use super::supervise::Leadership;
-use super::types::{Batch, Outcomes, Proposal, Raft, RaftId, TypeConfig};
+use super::types::{Batch, Outcomes, Proposal, Raft, TypeConfig};
 use crate::propose::{Committed, ProposeError};
 use crate::random_ids::RandomIds;
 use crate::store::Store;
@@ -15,8 +15,9 @@ use bramble_core::command::{Command, Requester};
 use bramble_core::lookahead::Lookahead;
 use bramble_core::model::NodeId;
 use bramble_protocol::codec;
-use openraft::error::{ClientWriteError, RaftError};
+use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
+use openraft::rt::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -175,7 +176,7 @@ impl Batcher {
         let is_deposed = |current: &Leadership| current.leader.as_ref() != Some(&self.node);
         // openraft would reject the entry too, but only once its disk responds.
         if is_deposed(&self.leadership.borrow())
-            && self.raft.metrics().borrow().running_state.is_ok()
+            && self.raft.metrics().borrow_watched().running_state.is_ok()
         {
             return respond(replies, Err(Failure::NotLeader));
         }
@@ -241,7 +242,7 @@ impl Failure {
     }
 }
 
-type WriteError = RaftError<RaftId, ClientWriteError<RaftId, super::types::Peer>>;
+type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
 impl From<WriteError> for Failure {
     fn from(error: WriteError) -> Self {

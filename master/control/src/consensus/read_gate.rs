@@ -13,6 +13,7 @@ use super::types::Vote;
 use super::watermark::Witness;
 use crate::proof::{ReadError, ReadFuture, ReadGate};
 use openraft::ServerState;
+use openraft::rt::WatchReceiver;
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Mutex;
@@ -110,7 +111,7 @@ impl Voter {
     /// Returns whether this leader is the only voter. No other master can become the leader then.
     pub(super) fn is_only_voter(&self) -> bool {
         let metrics = self.raft.metrics();
-        let current = metrics.borrow();
+        let current = metrics.borrow_watched();
         current.state == ServerState::Leader && current.membership_config.voter_ids().eq([self.id])
     }
 }

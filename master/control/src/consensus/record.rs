@@ -4,9 +4,8 @@
 //! begins with the format version and the number of parts, so that a missing part is detected.
 
 use super::disk::VALUE_BYTES_MAX;
-use super::types::{Entry, LogId, TypeConfig};
+use super::types::{Entry, Payload, log_id};
 use bramble_protocol::codec::{self, CodecError};
-use openraft::{CommittedLeaderId, EntryPayload};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -65,7 +64,7 @@ struct RecordRef<'a> {
     #[serde(rename = "n")]
     node: u64,
     #[serde(rename = "p")]
-    payload: &'a EntryPayload<TypeConfig>,
+    payload: &'a Payload,
 }
 
 #[derive(Deserialize)]
@@ -75,7 +74,7 @@ struct Record {
     #[serde(rename = "n")]
     node: u64,
     #[serde(rename = "p")]
-    payload: EntryPayload<TypeConfig>,
+    payload: Payload,
 }
 
 /// Returns the key for a part of entry `index`.
@@ -126,8 +125,7 @@ pub(super) fn decode(index: u64, parts: &[Vec<u8>]) -> Result<Entry, RecordError
     }
     let record: Record =
         codec::from_bytes(body).map_err(|source| RecordError::Decode { index, source })?;
-    let leader = CommittedLeaderId::new(record.term, record.node);
-    Ok(Entry { log_id: LogId::new(leader, index), payload: record.payload })
+    Ok(Entry { log_id: log_id(record.term, record.node, index), payload: record.payload })
 }
 
 #[cfg(test)]
@@ -140,8 +138,8 @@ mod tests {
     fn entry(index: u64, secret: &str) -> Entry {
         let command = Command::RotateToken { join_secret_sha256: secret.to_string(), sealed: None };
         Entry {
-            log_id: LogId::new(CommittedLeaderId::new(3, 0xff), index),
-            payload: EntryPayload::Normal(Batch(vec![Proposal {
+            log_id: log_id(3, 0xff, index),
+            payload: Payload::Normal(Batch(vec![Proposal {
                 now: Time(7),
                 command: command.into(),
                 requester: None,
@@ -200,4 +198,4 @@ mod tests {
 }
 
 #[cfg(test)]
-bramble_golden::encodings!(log_entry: EntryPayload<TypeConfig>);
+bramble_golden::encodings!(log_entry: Payload);

@@ -15,7 +15,6 @@ use super::disk::Disk;
 use super::network::{PeerFuture, PeerLink, RaftReply, RaftRequest};
 use super::types::LogId;
 use bramble_core::model::NodeId;
-use openraft::error::Fatal;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,14 +31,14 @@ pub(super) async fn intercept(disk: &Arc<Disk>, request: &RaftRequest) -> Option
         RaftRequest::Position => return None,
         _ if watermark.lost.is_some() => return Some(RaftReply::LogLost),
         RaftRequest::Vote(_) | RaftRequest::PreVote(_) | RaftRequest::CheckDisk => {
-            return watermark.is_recovering().then_some(RaftReply::Stopped(Fatal::Stopped));
+            return watermark.is_recovering().then_some(RaftReply::DECLINED);
         }
         RaftRequest::Append(append) => append.vote.leader_id.term,
         RaftRequest::Snapshot(chunk) => chunk.vote.leader_id.term,
     };
     // A deposed leader still counts this master as a voter.
     let deposed = watermark.floor.is_some_and(|floor| term < floor.leader_id.term);
-    (deposed && watermark.is_recovering()).then_some(RaftReply::Stopped(Fatal::Stopped))
+    (deposed && watermark.is_recovering()).then_some(RaftReply::DECLINED)
 }
 
 async fn readmitted(disk: &Arc<Disk>, removal: LogId) -> RaftReply {
@@ -51,7 +50,7 @@ async fn readmitted(disk: &Arc<Disk>, removal: LogId) -> RaftReply {
     });
     match disk.sync().await {
         Ok(()) => RaftReply::Readmitted,
-        Err(_) => RaftReply::Stopped(Fatal::Stopped),
+        Err(_) => RaftReply::DECLINED,
     }
 }
 

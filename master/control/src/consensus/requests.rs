@@ -1,14 +1,14 @@
 //! Handles the requests of other masters. Heartbeats and pre-votes never reach openraft.
 
 use super::engine::Voter;
-use super::network::{RaftReply, RaftRequest, SnapshotChunk};
-use super::types::{RaftId, TypeConfig, Vote};
+use super::network::{AppendReply, RaftReply, RaftRequest};
+use super::snapshot_transfer::{Progress, SnapshotChunk};
+use super::types::{TypeConfig, Vote};
 use super::{heartbeat, rejoin};
 use bramble_core::command::DiskPriority;
-use openraft::error::{Fatal, InstallSnapshotError, RaftError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, VoteRequest};
 
-const DECLINED: RaftReply = RaftReply::Stopped(Fatal::Stopped);
+const DECLINED: RaftReply = RaftReply::DECLINED;
 
 impl Voter {
     pub(super) async fn handle(&self, request: RaftRequest) -> RaftReply {
@@ -17,9 +17,7 @@ impl Voter {
         }
         match request {
             RaftRequest::Append(request) => self.append(request).await,
-            RaftRequest::Vote(request) => {
-                self.raft.vote(request).await.map_or_else(stopped, RaftReply::Vote)
-            }
+            RaftRequest::Vote(request) => self.vote(request).await,
             RaftRequest::Snapshot(chunk) => self.receive_snapshot(chunk).await,
             RaftRequest::PreVote(candidate_last) => self.pre_vote(candidate_last),
             RaftRequest::Position => {
@@ -55,36 +53,46 @@ impl Voter {
             return match highest == request.vote {
                 // This master may have forgotten a higher vote.
                 _ if self.disk.watermark().is_recovering() => DECLINED,
-                true => RaftReply::Append(AppendEntriesResponse::Success),
-                false => RaftReply::Append(AppendEntriesResponse::HigherVote(highest)),
+                true => RaftReply::Append(AppendReply::Success),
+                false => RaftReply::Append(AppendReply::HigherVote(highest)),
             };
         }
         if !request.entries.is_empty() && self.is_full(DiskPriority::Essential) {
             return DECLINED;
         }
-        self.raft.append_entries(request).await.map_or_else(stopped, RaftReply::Append)
+        let last = request.last_log_id();
+        let result = self.raft.append_entries(request).await;
+        result.map_or(DECLINED, |result| RaftReply::Append(AppendReply::new(result, last)))
+    }
+
+    /// The candidate has won its pre-vote, which takes the place of openraft's leader lease. openraft
+    /// disregards the lease for a transfer from the current leader.
+    async fn vote(&self, request: VoteRequest<TypeConfig>) -> RaftReply {
+        let current = self.raft.with_raft_state(|state| *state.vote_ref()).await;
+        let request = VoteRequest { leadership_transfer_from: current.ok(), ..request };
+        self.raft.vote(request).await.map_or(DECLINED, RaftReply::Vote)
     }
 
     async fn receive_snapshot(&self, chunk: SnapshotChunk) -> RaftReply {
-        let SnapshotChunk { vote, meta, offset, data, done } = chunk;
-        self.observe_leader(vote);
+        let (vote, highest) = (chunk.vote, self.observe_leader(chunk.vote));
+        if highest != vote {
+            return RaftReply::Snapshot(SnapshotResponse::new(highest));
+        }
         if self.is_full(DiskPriority::Adds) {
             return DECLINED;
         }
-        let request = InstallSnapshotRequest { vote, meta, offset, data: data.0, done };
-        match self.raft.install_snapshot(request).await {
-            Ok(response) => RaftReply::Snapshot(response),
-            Err(RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch))) => {
-                RaftReply::SnapshotMismatch(mismatch)
+        match self.snapshot_receiver.receive(chunk).await {
+            Ok(Progress::Partial) => RaftReply::Snapshot(SnapshotResponse::new(vote)),
+            Ok(Progress::Mismatch(mismatch)) => RaftReply::SnapshotMismatch(mismatch),
+            Ok(Progress::Complete(snapshot)) => {
+                let installed = self.raft.install_full_snapshot(vote, snapshot).await;
+                installed.map_or(DECLINED, RaftReply::Snapshot)
             }
-            Err(RaftError::Fatal(fatal)) => RaftReply::Stopped(fatal),
+            Err(error) => {
+                let error = &error as &dyn std::error::Error;
+                tracing::warn!(error, "failed to receive a Raft snapshot");
+                DECLINED
+            }
         }
-    }
-}
-
-fn stopped(error: RaftError<RaftId>) -> RaftReply {
-    match error {
-        RaftError::Fatal(fatal) => RaftReply::Stopped(fatal),
-        RaftError::APIError(never) => match never {},
     }
 }

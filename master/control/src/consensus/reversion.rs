@@ -9,6 +9,7 @@ use super::types::LogId;
 use super::watermark::{Uncompared, Witness};
 use bramble_core::level;
 use bramble_core::model::NodeId;
+use openraft::rt::WatchReceiver;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -125,7 +126,7 @@ impl ReversionGuard {
         let (mut metrics, store) = (voter.raft.metrics(), voter.store.clone());
         drop(voter);
         let replayed = metrics
-            .wait_for(|metrics| metrics.last_applied.is_some_and(|id| id.index >= last_index));
+            .wait_until(|metrics| metrics.last_applied.is_some_and(|id| id.index >= last_index));
         replayed.await.map(drop).map_err(|_| declined())?;
         let mut index = 0;
         if store.read(|state| state.supports(level::NODE_LOSS)) {

@@ -25,7 +25,6 @@ const SNAPSHOT_FORMAT: u32 = 1;
 const SNAPSHOTS_RETAINED: usize = 2;
 const SUFFIX: &str = ".cbor";
 const UNFINISHED_SUFFIX: &str = ".unfinished";
-const RECEIVED_FILE: &str = "received.unfinished";
 /// Width of the zero-padded index in a file name, so that names sort by index.
 const INDEX_DIGITS: usize = 20;
 
@@ -141,15 +140,7 @@ impl Contents {
 
     /// Returns the snapshot's metadata for openraft.
     pub fn meta(&self) -> SnapshotMeta {
-        let snapshot_id = match self.last_applied {
-            Some(id) => format!("{}-{:016x}-{}", id.leader_id.term, id.leader_id.node_id, id.index),
-            None => "empty".to_string(),
-        };
-        SnapshotMeta {
-            last_log_id: self.last_applied,
-            last_membership: self.membership.clone(),
-            snapshot_id,
-        }
+        SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() }
     }
 }
 
@@ -292,27 +283,9 @@ impl Snapshots {
         (retained.files.len() == SNAPSHOTS_RETAINED).then(|| retained.files[0].0)
     }
 
-    /// Creates the file for an incoming snapshot.
-    ///
-    /// Any file from an earlier, incomplete transfer is removed first, so that two streams cannot
-    /// mix.
+    /// Creates the file for an incoming snapshot. It has no name, so it never outlives its transfer.
     pub fn create_received(&self) -> Result<File, SnapshotError> {
-        let path = self.dir.join(RECEIVED_FILE);
-        match fs::remove_file(&path) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                return Err(file_error("remove", &path)(e));
-            }
-            _ => {}
-        }
-        let mut options = File::options();
-        let file = options.read(true).write(true).create_new(true).open(&path);
-        file.map_err(file_error("create", &path))
-    }
-
-    /// Removes the file of a received snapshot after it has been installed.
-    pub fn remove_received(&self) -> Result<(), SnapshotError> {
-        let path = self.dir.join(RECEIVED_FILE);
-        fs::remove_file(&path).map_err(file_error("remove", &path))
+        tempfile::tempfile_in(&self.dir).map_err(file_error("create a file in", &self.dir))
     }
 }
 

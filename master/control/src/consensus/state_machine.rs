@@ -1,22 +1,22 @@
 //! openraft's state machine. It is the only caller of `core::state_machine::apply` and the only
 //! writer of the store. Only snapshots are persisted; later entries are replayed at startup.
 
-use super::blocking::{self, SnapshotFile};
-use super::snapshot::{Contents, SnapshotError, Snapshots};
+use super::blocking;
+use super::snapshot::{Contents, Snapshots};
 use super::types::{
-    Batch, Entry, LogId, Outcomes, Proposal, SnapshotMeta, StorageError, StorageIoError,
-    StoredMembership, TypeConfig,
+    Batch, Entry, LogId, Outcomes, Proposal, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
 };
 use crate::store::{Store, Topic};
 use bramble_core::command::{self, Rejection};
 use bramble_core::event::Event;
 use bramble_core::model::State;
-use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine, Snapshot};
-use openraft::{AnyError, EntryPayload, OptionalSend};
+use futures_util::{Stream, TryStreamExt};
+use openraft::EntryPayload;
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
-use std::io::SeekFrom;
+use std::fs::File;
+use std::io::{self, Read};
 use std::sync::Arc;
-use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
 /// The signature of `core::state_machine::apply`.
 pub(super) type Apply = fn(&mut State, &command::Entry) -> Result<Vec<Event>, Rejection>;
@@ -64,6 +64,21 @@ impl StateMachine {
         self.position.lock().membership.clone()
     }
 
+    /// Applies the next entry of the log.
+    pub fn apply_entry(&self, Entry { log_id, payload }: Entry) -> Outcomes {
+        let batch = match payload {
+            EntryPayload::Normal(batch) => batch,
+            EntryPayload::Blank => Batch::default(),
+            EntryPayload::Membership(membership) => {
+                self.position.lock().membership = StoredMembership::new(Some(log_id), membership);
+                Batch::default()
+            }
+        };
+        let outcomes = self.apply_batch(log_id.index, batch);
+        self.position.lock().last_applied = Some(log_id);
+        outcomes
+    }
+
     /// Applies the commands of an entry to the store atomically.
     ///
     /// A reader that waits for this index must see all of the entry's commands. Rejected and empty
@@ -96,32 +111,24 @@ impl StateMachine {
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = Builder;
+    type SnapshotData = File;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let position = self.position.lock().clone();
         Ok((position.last_applied, position.membership))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcomes>, StorageError>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
-        let mut responses = Vec::new();
-        for entry in entries {
-            let batch = match entry.payload {
-                EntryPayload::Normal(batch) => batch,
-                EntryPayload::Blank => Batch::default(),
-                EntryPayload::Membership(membership) => {
-                    self.position.lock().membership =
-                        StoredMembership::new(Some(entry.log_id), membership);
-                    Batch::default()
-                }
-            };
-            responses.push(self.apply_batch(entry.log_id.index, batch));
-            self.position.lock().last_applied = Some(entry.log_id);
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let outcomes = self.apply_entry(entry);
+            if let Some(responder) = responder {
+                responder.send(outcomes);
+            }
         }
-        Ok(responses)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
@@ -135,52 +142,29 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
-        let snapshots = self.snapshots.clone();
-        let file = write_file(None, move || snapshots.create_received()).await?;
-        Ok(Box::new(SnapshotFile::from_std(file)))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        mut snapshot: Box<SnapshotFile>,
-    ) -> Result<(), StorageError> {
-        // openraft's task already waits to purge the log, and would never learn of a failure.
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, mut file: File) -> io::Result<()> {
+        // openraft's task may already wait to purge the log, and would never learn of a failure.
         let installation = self.snapshots.begin_installation();
-        let mut bytes = Vec::new();
-        let read = async {
-            snapshot.seek(SeekFrom::Start(0)).await?;
-            snapshot.read_to_end(&mut bytes).await
-        };
-        read.await.map_err(|e| {
-            StorageIoError::read_snapshot(Some(meta.signature()), AnyError::new(&e))
-        })?;
-        let contents = Contents::decode(&bytes).map_err(|e| {
-            StorageIoError::read_snapshot(Some(meta.signature()), AnyError::new(&e))
-        })?;
         let (snapshots, received) = (self.snapshots.clone(), meta.clone());
-        let write =
-            move || snapshots.write(&received, &bytes).and_then(|()| snapshots.remove_received());
-        write_file(Some(meta), write).await?;
+        let mut bytes = Vec::new();
+        let bytes = blocking::io(move || file.read_to_end(&mut bytes).map(|_| bytes)).await?;
+        let contents = blocking::io(move || {
+            let contents = Contents::decode(&bytes)?;
+            snapshots.write(&received, &bytes).map(|()| contents)
+        });
+        let state = contents.await?.state;
         installation.finish();
         *self.position.lock() =
             Position { last_applied: meta.last_log_id, membership: meta.last_membership.clone() };
-        self.store.write(|state| {
-            *state = contents.state;
+        self.store.write(|current| {
+            *current = state;
             ((), Vec::new())
         });
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
-        let Some((meta, path)) = self.snapshots.newest() else {
-            return Ok(None);
-        };
-        let file = SnapshotFile::open(&path).await.map_err(|e| {
-            StorageIoError::read_snapshot(Some(meta.signature()), AnyError::new(&e))
-        })?;
-        Ok(Some(Snapshot { meta, snapshot: Box::new(file) }))
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        open_newest(&self.snapshots).await
     }
 }
 
@@ -192,7 +176,9 @@ pub(super) struct Builder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
+    type SnapshotData = File;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let (meta, snapshots) = (self.meta.clone(), self.snapshots.clone());
         if let Some(contents) = self.contents.take() {
             let write = move || {
@@ -203,26 +189,14 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 bramble_storage::trim_memory();
                 result
             };
-            write_file(Some(&self.meta), write).await?;
+            blocking::io(write).await?;
         }
-        let opened = match self.snapshots.newest() {
-            Some((_, path)) => SnapshotFile::open(path).await,
-            None => Err(std::io::ErrorKind::NotFound.into()),
-        };
-        let file = opened.map_err(|e| {
-            StorageIoError::read_snapshot(Some(self.meta.signature()), AnyError::new(&e))
-        })?;
-        Ok(Snapshot { meta: self.meta.clone(), snapshot: Box::new(file) })
+        let newest = open_newest(&self.snapshots).await?.ok_or(io::ErrorKind::NotFound)?;
+        Ok(Snapshot { meta: self.meta.clone(), ..newest })
     }
 }
 
-/// Runs `write` off the runtime's threads.
-#[expect(clippy::result_large_err, reason = "openraft defines the error")]
-async fn write_file<T: Send + 'static>(
-    meta: Option<&SnapshotMeta>,
-    write: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,
-) -> Result<T, StorageError> {
-    let failed = |error| StorageIoError::write_snapshot(meta.map(SnapshotMeta::signature), error);
-    let result = blocking::run(write).await.map_err(|e| failed(AnyError::new(&e)))?;
-    Ok(result.map_err(|e| failed(AnyError::new(&e)))?)
+async fn open_newest(snapshots: &Snapshots) -> io::Result<Option<Snapshot>> {
+    let Some((meta, path)) = snapshots.newest() else { return Ok(None) };
+    Ok(Some(Snapshot { meta, snapshot: blocking::io(move || File::open(path)).await? }))
 }

@@ -1,12 +1,14 @@
 //! Makes the leader step down on request.
 //!
-//! openraft 0.9 has no API for this, and a leader ignores a request to start an election. This
-//! module sends the one message that forces a step-down.
+//! openraft can only transfer leadership to a chosen master, which may not hold the data key, and a
+//! leader ignores a request to start an election. This module sends the one message that forces a
+//! step-down.
 
 use super::heartbeat;
-use super::types::{Raft, RaftId, Vote};
+use super::types::{Raft, RaftId, TypeConfig, Vote};
 use openraft::ServerState;
-use openraft::error::{Fatal, RaftError};
+use openraft::errors::{Fatal, RaftError};
+use openraft::rt::WatchReceiver;
 use std::time::Duration;
 use thiserror::Error;
 
@@ -18,9 +20,9 @@ pub enum StepDownError {
     #[error("this master is not the leader")]
     NotLeader,
     #[error("Raft rejected the step-down request")]
-    Refused(#[source] Box<RaftError<RaftId>>),
+    Refused(#[source] Box<RaftError<TypeConfig>>),
     #[error("Raft has stopped")]
-    Stopped(#[source] Box<Fatal<RaftId>>),
+    Stopped(#[source] Box<Fatal<TypeConfig>>),
     #[error("this master is still the leader after {STEP_DOWN_MAX:?}")]
     StillLeader,
 }
@@ -36,7 +38,7 @@ pub(super) async fn step_down(
     id: RaftId,
     may_campaign: bool,
 ) -> Result<(), StepDownError> {
-    let current = raft.metrics().borrow().clone();
+    let current = raft.metrics().borrow_watched().clone();
     if current.state != ServerState::Leader {
         return Err(StepDownError::NotLeader);
     }
@@ -45,9 +47,11 @@ pub(super) async fn step_down(
     });
     let unused_id = unused_id.expect("the members cannot use every Raft id");
     let request = heartbeat::request(Vote::new_committed(current.current_term + 1, unused_id));
-    raft.append_entries(request).await.map_err(|error| StepDownError::Refused(Box::new(error)))?;
+    // A conflict cannot occur, and a higher vote has the same effect.
+    let _response =
+        raft.append_entries(request).await.map_err(|e| StepDownError::Refused(Box::new(e)))?;
     let mut metrics = raft.metrics();
-    let down = metrics.wait_for(|now| now.state != ServerState::Leader);
+    let down = metrics.wait_until(|now| now.state != ServerState::Leader);
     match tokio::time::timeout(STEP_DOWN_MAX, down).await {
         Ok(Ok(_)) => {}
         _ => return Err(StepDownError::StillLeader),
@@ -55,7 +59,7 @@ pub(super) async fn step_down(
     let mut voters = current.membership_config.voter_ids();
     if may_campaign && voters.all(|voter| voter == id) {
         // There is no other voter, so there is no need to wait for the election timeout.
-        raft.trigger().elect().await.map_err(|e| StepDownError::Stopped(Box::new(e)))?;
+        raft.trigger().elect(false).await.map_err(|e| StepDownError::Stopped(Box::new(e)))?;
     }
     Ok(())
 }

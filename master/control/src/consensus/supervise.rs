@@ -6,12 +6,13 @@
 
 use super::engine::Voter;
 use super::snapshot::Snapshots;
-use super::types::{LogId, Metrics, RaftId, Vote};
+use super::types::{LogId, Metrics, RaftId, TypeConfig, Vote};
 use bramble_core::command::DiskPriority;
 use bramble_core::level;
 use bramble_core::model::NodeId;
 use openraft::ServerState;
-use openraft::error::Fatal;
+use openraft::errors::Fatal;
+use openraft::rt::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
@@ -80,15 +81,15 @@ impl Supervisor {
             }
             self.publish(leadership);
             self.compact(&current, &mut loop_state).await;
-            let changed = tokio::select! {
-                changed = metrics.changed() => changed,
-                changed = votes.changed() => changed,
-                changed = suspended.changed() => changed,
+            let is_running = tokio::select! {
+                changed = metrics.changed() => changed.is_ok(),
+                changed = votes.changed() => changed.is_ok(),
+                changed = suspended.changed() => changed.is_ok(),
             };
-            if changed.is_err() {
+            if !is_running {
                 // Raft's final metrics contain the reason why it stopped. If there is no reason, it
                 // panicked.
-                let fatal = metrics.borrow().running_state.clone().err();
+                let fatal = metrics.borrow_watched().running_state.clone().err();
                 self.stopped(fatal.as_ref());
                 return;
             }
@@ -119,7 +120,7 @@ impl Supervisor {
         });
     }
 
-    fn stopped(&self, fatal: Option<&Fatal<u64>>) {
+    fn stopped(&self, fatal: Option<&Fatal<TypeConfig>>) {
         let reason = match fatal {
             Some(Fatal::Stopped) => None,
             Some(fatal) => Some(fatal.to_string()),

@@ -7,7 +7,9 @@ use super::error::ConsensusError;
 use bramble_core::command::{Command, Rejection, Requester};
 use bramble_core::event::Event;
 use bramble_core::model::{NodeId, Time};
+use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
+use std::fmt;
 use std::sync::Arc;
 
 /// openraft's small, copyable node id: the first 8 bytes of the node's key hash.
@@ -26,19 +28,22 @@ openraft::declare_raft_types!(
         R = Outcomes,
         NodeId = RaftId,
         Node = Peer,
-        SnapshotData = super::blocking::SnapshotFile,
-        AsyncRuntime = super::raft_config::LongTimeoutRuntime,
 );
 
-pub(super) type Raft = openraft::Raft<TypeConfig>;
-pub(super) type LogId = openraft::LogId<RaftId>;
-pub(super) type Entry = openraft::Entry<TypeConfig>;
-pub(super) type Vote = openraft::Vote<RaftId>;
-pub(super) type StoredMembership = openraft::StoredMembership<RaftId, Peer>;
-pub(super) type SnapshotMeta = openraft::SnapshotMeta<RaftId, Peer>;
-pub(super) type StorageError = openraft::StorageError<RaftId>;
-pub(super) type StorageIoError = openraft::StorageIOError<RaftId>;
-pub(super) type Metrics = openraft::RaftMetrics<RaftId, Peer>;
+pub(super) type Raft = openraft::Raft<TypeConfig, super::state_machine::StateMachine>;
+pub(super) type LogId = alias::LogIdOf<TypeConfig>;
+pub(super) type Entry = alias::EntryOf<TypeConfig>;
+pub(super) type Payload = alias::EntryPayloadOf<TypeConfig>;
+pub(super) type Vote = alias::VoteOf<TypeConfig>;
+pub(super) type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
+pub(super) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
+pub(super) type Snapshot = alias::SnapshotOf<TypeConfig, std::fs::File>;
+pub(super) type Metrics = openraft::RaftMetrics<TypeConfig>;
+
+/// Returns the id of the entry that the leader `node` wrote in `term`.
+pub(super) fn log_id(term: u64, node: RaftId, index: u64) -> LogId {
+    LogId::new(alias::CommittedLeaderIdOf::<TypeConfig> { term, node_id: node }, index)
+}
 
 /// A member as stored in the Raft membership. It is identified by its key, never by an address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,11 +70,17 @@ pub struct Proposal {
 
 /// A log entry: the commands that were queued while the previous entry was being written.
 ///
-/// openraft 0.9 writes entries one at a time and waits for the disk after each, so commands can
-/// only share an fsync by sharing an entry.
+/// Commands that share an entry also share its fsync, and are applied to the store together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Batch(pub Vec<Proposal>);
+
+/// openraft logs entries, whose commands may hold secrets.
+impl fmt::Display for Batch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} commands", self.0.len())
+    }
+}
 
 /// The result of each command of a [`Batch`], in the same order; empty for entries without
 /// commands.

@@ -4,9 +4,6 @@
 //! with a larger ID may replace one with a smaller ID, which then commits nothing more. The reverse
 //! is a violation: a master that first becomes leader after one with a larger ID was elected by a
 //! master that had lost its vote.
-//!
-//! A restarted leader may resume its term, because its own vote, confirmed by a quorum, is on its
-//! disk, as is every entry that it has sent.
 
 use super::{Invariant, WorldView};
 use std::collections::{BTreeMap, BTreeSet};

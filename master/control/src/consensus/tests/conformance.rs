@@ -3,20 +3,21 @@
 use super::*;
 use crate::consensus::log_store::LogStore;
 use crate::consensus::state_machine::StateMachine;
-use openraft::testing::{StoreBuilder, Suite};
+use openraft::StorageError;
+use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
 struct InTempDir;
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for InTempDir {
-    async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), types::StorageError> {
+    async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().expect("a directory");
         let stores = stores::open(&config(dir.path(), 0), APPLY).expect("opens");
         Ok((dir, LogStore::new(stores.disk), stores.state_machine))
     }
 }
 
-#[test]
-fn the_stores_keep_openrafts_contract() {
-    Suite::test_all(InTempDir).expect("conforms");
+#[tokio::test]
+async fn the_stores_keep_openrafts_contract() {
+    Suite::test_all(InTempDir).await.expect("conforms");
 }

@@ -1,15 +1,13 @@
 //! Tests of stored formats: later versions must be able to read the files that this version writes.
 
 use super::snapshot::Contents;
-use super::types::LogId;
 use super::*;
-use openraft::{CommittedLeaderId, Membership, StoredMembership};
-use std::collections::BTreeSet;
+use openraft::{Membership, StoredMembership};
 
 fn contents() -> Contents {
-    let log_id = |index| LogId::new(CommittedLeaderId::new(3, 0xff), index);
+    let log_id = |index| types::log_id(3, 0xff, index);
     let nodes = BTreeMap::from([(0xff, Peer { id: node_id(0xff) })]);
-    let membership = Membership::new(vec![BTreeSet::from([0xff])], nodes);
+    let membership = Membership::from(nodes);
     let mut state = State { applied_index: 9, now: Time(7), ..State::default() };
     let Command::AdmitNode { node } = put("a", 3) else { panic!("not that command") };
     state.nodes.insert(node.id.clone(), node);

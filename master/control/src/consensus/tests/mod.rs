@@ -16,6 +16,7 @@ use crate::propose::{Committed, ProposeError};
 use bramble_core::command::{self, Rejection};
 use bramble_core::event::Event;
 use bramble_core::model::{Node, NodeRole, State, Time};
+use openraft::rt::WatchReceiver;
 use std::path::Path;
 
 /// Longer than any step takes on a busy host. A test that reaches this timeout fails.
@@ -84,10 +85,10 @@ pub async fn propose(voter: &Consensus, command: Command) -> Result<Committed, P
 pub async fn until(
     voter: &Consensus,
     description: &str,
-    ready: impl FnMut(&types::Metrics) -> bool,
+    ready: impl Fn(&types::Metrics) -> bool + Send,
 ) {
     let mut metrics = voter.engine_raft().metrics();
-    let ready = metrics.wait_for(ready);
+    let ready = metrics.wait_until(ready);
     let result = tokio::time::timeout(TEST_STEP_TIMEOUT, ready).await;
     result.unwrap_or_else(|_| panic!("{description}")).expect("raft runs");
 }

@@ -188,7 +188,7 @@ async fn the_log_is_purged_only_once_a_received_snapshot_is_on_disk() {
         let stores = stores::open(&config(dir.path(), 1), APPLY).expect("opens");
         let snapshots = stores.snapshots.clone();
         let mut log = log_store::LogStore::for_raft(stores.disk.clone(), Arc::default(), snapshots);
-        let last = openraft::LogId::new(openraft::CommittedLeaderId::new(1, 2), 100);
+        let last = types::log_id(1, 2, 100);
         let contents =
             snapshot::Contents { last_applied: Some(last), ..stores.state_machine.contents() };
         let installation = stores.snapshots.begin_installation();
