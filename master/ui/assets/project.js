@@ -34,7 +34,10 @@ function show(input, value) {
 }
 
 /** @param {any} input @returns {string} */
-const valueOf = (input) => (loaded.get(input)?.shown === input.value ? loaded.get(input)?.value : input.value);
+function valueOf(input) {
+  const original = loaded.get(input);
+  return original && original.shown === input.value ? original.value : input.value;
+}
 
 /** @param {HTMLElement} parent */
 const addRow = (parent) => parent.appendChild(one('template', parent).content.firstElementChild.cloneNode(true));

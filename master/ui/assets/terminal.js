@@ -14,7 +14,7 @@ let socket;
 
 /**
  * Binary messages are input, and text messages are the size.
- * @param {string | Uint8Array} message
+ * @param {string | Uint8Array<ArrayBuffer>} message
  */
 const send = (message) => socket.readyState === WebSocket.OPEN && socket.send(message);
 /** @param {string} text */
