@@ -12,8 +12,8 @@ use bramble_protocol::executor::{
     CONSOLE_FILE, EXEC_FILE, EXECUTOR_PROTOCOL, ExecSpec, ExecutorSpec, Isolation, SPEC_FILE,
 };
 use bramble_protocol::message::ExecOptions;
+use libcontainer::container::Container;
 use libcontainer::container::builder::ContainerBuilder;
-use libcontainer::container::{Container, State};
 use libcontainer::syscall::syscall::SyscallType;
 use nix::unistd::Pid;
 use rustix::io::Errno;
@@ -101,10 +101,17 @@ fn join(task: &ExecutorSpec, exec: &ExecSpec, exec_dir: &Path) -> Result<Pid, Ex
 fn own_state_root(exec_dir: &Path, task_dir: &Path) -> Result<PathBuf, ExecutorError> {
     let root = exec_dir.join(STATE_DIR);
     let own = root.join(CONTAINER_ID);
-    let state = State::file_path(&task_dir.join(STATE_DIR).join(CONTAINER_ID));
-    fs::create_dir_all(&own)
-        .and_then(|()| std::os::unix::fs::symlink(state, State::file_path(&own)))
-        .map_err(|source| ExecutorError::Write { path: own, source })?;
+    let link_files = || -> io::Result<()> {
+        fs::create_dir_all(&own)?;
+        for entry in fs::read_dir(task_dir.join(STATE_DIR).join(CONTAINER_ID))? {
+            let entry = entry?;
+            if entry.file_type()?.is_file() {
+                std::os::unix::fs::symlink(entry.path(), own.join(entry.file_name()))?;
+            }
+        }
+        Ok(())
+    };
+    link_files().map_err(|source| ExecutorError::Write { path: own, source })?;
     Ok(root)
 }
 
