@@ -13,13 +13,14 @@ use bramble_protocol::usage::UsageReport;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
+use tokio::sync::SetOnce;
 
 /// Returns a state source that queries the agent on every call. The state is empty until the agent
 /// has started.
 pub fn state_source(
-    agent: Arc<OnceLock<AgentHandle>>,
+    agent: Arc<SetOnce<AgentHandle>>,
     id: AgentId,
     host: String,
 ) -> LocalStateSource {
@@ -36,7 +37,7 @@ pub fn state_source(
 
 /// Returns a source of resource usage for this host and, if the node has an agent, its tasks.
 pub fn usage_source(
-    agent: Arc<OnceLock<AgentHandle>>,
+    agent: Arc<SetOnce<AgentHandle>>,
     data: PathBuf,
     sysfs: PathBuf,
 ) -> UsageSource {
@@ -52,7 +53,7 @@ pub fn usage_source(
 }
 
 /// Returns the function that lets a project's apps mount paths of this node.
-pub fn bind_sink(agent: Arc<OnceLock<AgentHandle>>) -> BindSink {
+pub fn bind_sink(agent: Arc<SetOnce<AgentHandle>>) -> BindSink {
     Arc::new(move |group, request| {
         let agent = agent.get().cloned();
         Box::pin(async move {
@@ -64,7 +65,7 @@ pub fn bind_sink(agent: Arc<OnceLock<AgentHandle>>) -> BindSink {
 
 /// Returns the TLS configuration source for the API of an agent-only node. It uses the certificates
 /// that the agent received from the leader.
-pub fn https(agent: Arc<OnceLock<AgentHandle>>) -> TlsSource {
+pub fn https(agent: Arc<SetOnce<AgentHandle>>) -> TlsSource {
     let cache = Mutex::new((BTreeMap::new(), None));
     Arc::new(move || {
         let (certificates, mut cache) = (agent.get()?.api_certificates(), cache.lock());

@@ -54,7 +54,8 @@ use peer_finder::PeerFinder;
 use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use tokio::sync::SetOnce;
 
 /// Number of runtime worker threads: enough to use two cores, while keeping the footprint small.
 const WORKER_THREADS: usize = 2;
@@ -105,7 +106,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         restricted::close_api(&mut config);
     }
     // Bind the ports first, so that a conflict is detected before anything is written.
-    let agents = Arc::new(OnceLock::new());
+    let agents = Arc::new(SetOnce::new());
     let mut api = api_config(&config, agents.clone())?;
     let listeners = api::bind(&api).await?;
     let (http, docker_server) = (listeners.http(), listeners.docker_server());
@@ -340,7 +341,7 @@ fn is_removed(directory: &Directory, link: &Link) -> bool {
 struct Components {
     master: Option<Arc<Master>>,
     /// Set after the other components, because the agent first adopts its running tasks.
-    agent: Arc<OnceLock<AgentHandle>>,
+    agent: Arc<SetOnce<AgentHandle>>,
     /// Set only on a node without an agent.
     system: Option<Arc<streams::InitClient>>,
     is_trial: bool,
@@ -373,15 +374,12 @@ async fn accept_links(endpoint: Arc<Endpoint>, directory: Arc<Directory>, compon
                         .close(1u32.into(), b"a restricted agent must ask the leader"),
                 }
             }
-            (_, Alpn::Peer) if agent.get().is_some() => {
-                let agent = agent.get().cloned();
-                tokio::spawn(async move {
-                    if let Some(agent) = agent {
-                        agent.serve_peer(link).await;
-                    }
-                });
+            // The leader may not have noticed a restart, so a link waits for an agent that is starting.
+            (_, Alpn::Peer) if system.is_none() => {
+                let agent = agent.clone();
+                tokio::spawn(async move { agent.wait().await.serve_peer(link).await });
             }
-            (Some(master), Alpn::Peer) if master.is_master(&link) && system.is_some() => {
+            (Some(master), Alpn::Peer) if master.is_master(&link) => {
                 let system = system.clone().filter(|_| master.authorize(&link));
                 tokio::spawn(async move {
                     if let Some(system) = system {
@@ -398,7 +396,7 @@ async fn accept_links(endpoint: Arc<Endpoint>, directory: Arc<Directory>, compon
 }
 
 /// Builds the API configuration from the node's settings.
-fn api_config(config: &NodeConfig, agents: Arc<OnceLock<AgentHandle>>) -> Result<ApiConfig> {
+fn api_config(config: &NodeConfig, agents: Arc<SetOnce<AgentHandle>>) -> Result<ApiConfig> {
     Ok(ApiConfig {
         http: config.http,
         additional_http: config.additional_http.clone(),
