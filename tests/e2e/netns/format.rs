@@ -359,7 +359,7 @@ fn restore_all_and_check(format: u32, backup: fourth::FullBackup) {
     check_definitions(&cluster);
     check_users_and_jobs(&cluster, files.path());
     if format >= 5 {
-        check_tasks(&cluster, fifth::RESTORED_VOLUMES);
+        check_tasks(&cluster, fifth::VOLUMES);
         fifth::check_definitions(&cluster);
         fifth::check_tasks(&cluster);
     } else {

@@ -5,9 +5,7 @@ use crate::netns::cluster::Cluster;
 use bramble_tests::{eventually, volume_app};
 use serde_json::{Value, json};
 
-/// The number of volumes in the cluster, and in a full backup, which leaves out those of removed apps.
 pub const VOLUMES: usize = 10;
-pub const RESTORED_VOLUMES: usize = 9;
 const AGENT: usize = 2;
 const PARKED_PROJECT: &str = "
 name: parked
