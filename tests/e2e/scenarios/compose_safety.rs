@@ -2,8 +2,7 @@
 
 use crate::scenarios::compose_files::project;
 use crate::scenarios::local_paths::{compose, error_of, started};
-use bramble_tests::{BusyboxImage, Node, e2e, eventually, succeed};
-use std::net::TcpListener;
+use bramble_tests::{BusyboxImage, Node, e2e, eventually, start_stalling_registry, succeed};
 use std::path::Path;
 
 #[e2e]
@@ -215,7 +214,7 @@ fn an_unknown_key_deploys_only_by_force_and_disabled_logging_stores_nothing() {
 #[e2e(seconds = 20)]
 fn a_start_and_a_rollback_skip_the_images_that_have_never_arrived() {
     let node = started("n1");
-    let _silent_registry = node.in_network(|| TcpListener::bind("127.0.0.1:5000")).unwrap();
+    start_stalling_registry(&node, "127.0.0.1:5000");
     let deploy = |image: &str| {
         let file = format!(
             "{{services: {{db: {{image: '{image}', init: true, volumes: ['data:/d']}}}}, volumes: {{data: {{}}}}}}"

@@ -103,7 +103,9 @@ fn images(cluster: &mut TestCluster) -> Vec<String> {
         cluster.obey();
     }
     let running = cluster.instances("/a").into_iter().filter(|instance| instance.task.is_some());
-    running.flat_map(|instance| cluster.state.app_of(instance).expect("its app").images()).collect()
+    let images =
+        running.flat_map(|instance| cluster.state.app_of(instance).expect("its app").images());
+    images.map(|image| image.replace("docker.io/library/", "")).collect()
 }
 
 fn use_image(app: &mut App, image: &str) {

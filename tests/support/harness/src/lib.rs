@@ -20,6 +20,7 @@ mod response;
 mod restic;
 pub mod runner;
 mod scheduler;
+mod stalling_registry;
 mod volumes;
 mod wire;
 
@@ -36,6 +37,7 @@ pub use registry::{Protection, RunningRegistry, Server, require_registry, skopeo
 pub use response::Response;
 pub use restic::{ResticServer, default_restic_image, restic, restic_image};
 pub use scheduler::{Scheduler, shell_task};
+pub use stalling_registry::start_stalling_registry;
 pub use volumes::{require_btrfs, volume_app};
 pub use wire::{RequestError, request};
 
