@@ -4,7 +4,8 @@ use crate::netns::cluster::{Cluster, hosts, sleep_app};
 use crate::netns::consistency::assert_consistent;
 use bramble_tests::{Release, bramble, e2e};
 use nix::sys::signal::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 /// Masters and agents of the cluster.
 const MASTERS: usize = 3;
@@ -60,4 +61,56 @@ fn nodes_of_the_previous_release_are_upgraded_one_by_one_and_containers_stay() {
     }
     clients.wait_for_requests(MORE_REQUESTS);
     assert_consistent(&cluster, clients);
+}
+
+/// Returns the contents of a master's Raft snapshots.
+fn snapshots(cluster: &Cluster, host: usize) -> BTreeSet<Vec<u8>> {
+    let directory = cluster.lab.node(host).data_dir().join("master/raft/snapshots");
+    let paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let complete = paths.filter(|path| path.extension().is_some_and(|suffix| suffix == "cbor"));
+    complete.filter_map(|path| std::fs::read(path).ok()).collect()
+}
+
+/// Writes until the other masters have purged the entries that the stopped one needs, and starts it.
+fn catch_up_by_snapshot(cluster: &mut Cluster, stopped: usize) {
+    let others: Vec<usize> = (0..MASTERS).filter(|host| *host != stopped).collect();
+    let of_others = |cluster: &Cluster| -> Vec<_> {
+        others.iter().map(|host| snapshots(cluster, *host)).collect()
+    };
+    let before = of_others(cluster);
+    let body = json!({"value": "x".repeat(60_000)}).to_string();
+    // The log is purged up to the older of two snapshots.
+    while !of_others(cluster).iter().zip(&before).all(|(now, old)| (now - old).len() == 2) {
+        for secret in 0..40 {
+            cluster.write(&others, "PUT", &format!("/v1/bramble/secrets/{secret}"), &body);
+        }
+    }
+    cluster.lab.start([stopped]);
+    cluster.wait_for("a snapshot of several chunks arrives", || {
+        let sent: BTreeSet<_> = of_others(cluster).into_iter().flatten().collect();
+        (&snapshots(cluster, stopped) & &sent).iter().any(|file| file.len() > 2 << 20).then_some(())
+    });
+    cluster.wait_healthy();
+}
+
+#[e2e(full, slots = 4, seconds = 90)]
+fn masters_of_both_releases_catch_up_from_each_others_snapshots() {
+    let previous = Release::Previous.binary();
+    let mut cluster = Cluster::of(hosts(MASTERS, 0), MASTERS);
+    for host in cluster.lab.all_hosts() {
+        cluster.lab.node_mut(host).set_program(&previous);
+    }
+    cluster.start_all();
+    let upgrade = |cluster: &mut Cluster, host: usize| {
+        cluster.lab.node_mut(host).stop(Signal::SIGTERM);
+        cluster.lab.node_mut(host).set_program(&bramble());
+    };
+    upgrade(&mut cluster, 2);
+    catch_up_by_snapshot(&mut cluster, 2);
+
+    upgrade(&mut cluster, 1);
+    cluster.lab.start([1]);
+    cluster.wait_healthy();
+    cluster.lab.node_mut(0).stop(Signal::SIGTERM);
+    catch_up_by_snapshot(&mut cluster, 0);
 }
