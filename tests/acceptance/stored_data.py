@@ -17,6 +17,8 @@ from steps import fetch, run, step, until
 ARCHIVE = release.TOP / "tests/acceptance/format/5.tar.xz"
 PARTITION_FILE, FACTS_FILE = "data.ext4", "facts.json"
 SECTOR_BYTES = 512
+# The position of the data partition's sector count in the MBR.
+DATA_SECTORS_OFFSET = 506
 MEMORY_MIB = 384
 OPTIONS = ("--open-api", "--set", "allow-host-volumes=true")
 # The app `files` has a note at each of these paths.
@@ -80,6 +82,11 @@ def check(lan: Lan, disk: pathlib.Path, bramble: pathlib.Path) -> None:
         run("fallocate", "--punch-hole", "--offset", offset, "--length", disk.stat().st_size - offset, disk)
         run("dd", f"if={files / PARTITION_FILE}", f"of={disk}", f"seek={offset}B", "bs=64K",
             "conv=sparse,notrunc")
+        # The recorded node has grown its partition, which an update does not change.
+        sectors = (files / PARTITION_FILE).stat().st_size // SECTOR_BYTES
+        with disk.open("r+b") as table:
+            table.seek(DATA_SECTORS_OFFSET)
+            table.write(sectors.to_bytes(4, "little"))
         recorded = json.loads((files / FACTS_FILE).read_text())
     node, client = boot(lan, disk, bramble)
     found = facts(node)
