@@ -248,6 +248,10 @@ impl From<WriteError> for Failure {
     fn from(error: WriteError) -> Self {
         match error {
             RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Failure::NotLeader,
+            RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => Failure::Unavailable(
+                "the leader changed before a quorum acknowledged it; it may still be committed"
+                    .into(),
+            ),
             RaftError::APIError(other) => Failure::Unavailable(other.to_string()),
             RaftError::Fatal(fatal) => Failure::Unavailable(fatal.to_string()),
         }
