@@ -49,6 +49,7 @@ fn nodes_of_the_previous_release_are_upgraded_one_by_one_and_containers_stay() {
         (tasks.len() == INSTANCES && tasks.iter().all(has_host_address)).then_some(())
     });
     assert_eq!(cluster.sleepers(MARK), before, "the same processes all along");
+    assert_eq!(cluster.lab.node(0).shell("stays", "echo entered"), "entered\n");
     // Laptops keep the old client for longer than nodes keep the old server.
     let node = cluster.lab.node(0);
     for (command, expected) in
