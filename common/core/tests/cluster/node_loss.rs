@@ -9,11 +9,11 @@ use bramble_core::deploy::{Holdings, last_copies, missing_copies};
 use bramble_core::model::*;
 use bramble_core::what_if::{BestCopy, Facts, Loss, Risk, loss_of};
 
-fn host_of(cluster: &TestCluster, app: &str) -> String {
+pub fn host_of(cluster: &TestCluster, app: &str) -> String {
     cluster.instances(app)[0].task.as_ref().expect("the app has a task").host.clone()
 }
 
-fn loss(cluster: &TestCluster, node: &str, holdings: &Holdings) -> Loss {
+pub fn loss(cluster: &TestCluster, node: &str, holdings: &Holdings) -> Loss {
     let voters = &cluster.state.nodes.keys().map(|id| (id.clone(), true)).collect();
     let facts = Facts {
         state: &cluster.state,

@@ -1,9 +1,11 @@
 //! Tests of the image pulls that precede an update.
 
 use crate::harness::{TestCluster, agent, app};
+use crate::node_loss::{host_of, loss};
 use bramble_core::command::{AppChange, Command};
-use bramble_core::deploy::{needs_prefetch, prefetch_agents};
+use bramble_core::deploy::{Holdings, missing_copies, needs_prefetch, prefetch_agents};
 use bramble_core::model::*;
+use bramble_core::what_if::Risk;
 
 fn version(image: &str, force_pull: bool, min_health_ppm: u64) -> App {
     let mut app = app("/a", 1);
@@ -136,4 +138,24 @@ fn an_app_that_is_changed_while_it_is_stopped_starts_with_that_change() {
     images_after(&mut cluster, |app| app.instances = 0);
     images_after(&mut cluster, |app| use_image(app, "web:3"));
     assert_eq!(images_after(&mut cluster, |app| app.instances = 1), ["web:3"]);
+}
+
+#[test]
+fn forecasts_and_spare_copies_use_the_previous_image_until_the_new_one_has_arrived() {
+    let mut cluster = crate::backups::cluster(&["a", "b", "c"]);
+    cluster.create(version("web:1", false, 0));
+    cluster.finish();
+    cluster.update(version("web:2", false, 0));
+    record_wait(&mut cluster, ImageWait::Pulling);
+    let (node, previous) = (host_of(&cluster, "/a"), qualified_name("web:1"));
+    let risk = |holdings: &Holdings| loss(&cluster, &node, holdings).apps.pop_first()?.1.risk;
+
+    let mut holdings = Holdings::default();
+    holdings.add(&AgentId::new(&node), &previous, &[], 1);
+    assert_eq!(risk(&holdings), Some(Risk::NeedsRegistry { image: previous.clone() }));
+    let spare = missing_copies(&cluster.state, &holdings, true).remove(0);
+    assert_eq!(spare.image.name(), previous);
+
+    holdings.add(&spare.candidates[0], &previous, &[], 1);
+    assert_eq!(risk(&holdings), None);
 }
