@@ -83,6 +83,8 @@ class Host(Node):
 
     def close(self):
         """Kills everything on the host without letting a packet out."""
+        if self.anchor.poll() is not None:
+            return
         self.unplug()
         if self.process:
             self.kill()
