@@ -4,6 +4,7 @@
 
 use crate::netns::cluster::{Cluster, hosts};
 use crate::netns::soak::setting;
+use crate::scenarios::volume_faults::alert;
 use bramble_tests::{Node, e2e, require_btrfs, require_programs, throughout, volume_app};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -129,6 +130,34 @@ fn a_synced_write_is_moved_and_replicated_after_a_power_cut() {
     pair.power_off(owner);
     pair.fail_over_to(replica);
     assert_eq!(pair.master().shell("db", "cat data/*"), "moved\nreplicated\n");
+}
+
+#[e2e(slots = 3, seconds = 60)]
+fn a_drain_reports_a_move_that_a_power_cut_has_interrupted_and_then_completes_it() {
+    let mut pair = Pair::start("exec sleep 100000", "1h");
+    let (owner, replica) = pair.settled();
+    let [source, destination] =
+        [owner, replica].map(|host| pair.cluster.lab.node(host).name.clone());
+    let checksum =
+        "head -c 20000000 /dev/urandom > data/file && sync data/file data && cksum data/file";
+    let written = pair.master().shell("db", checksum);
+    // The transfer would take 160 seconds.
+    pair.cluster.lab.slow(replica, Some(1000));
+    pair.master().succeeds(&["node", "drain", &source]);
+    pair.cluster.wait_for("the move", || pair.master().volume("db")["operation"]["id"].as_u64());
+    pair.power_off(owner);
+    pair.cluster.wait_for("an alert", || alert(pair.master(), "drain-failed"));
+    let unfinished = pair.master().fails(&["node", "drain", &source, "--wait", "--timeout", "1"]);
+    assert!(unfinished.contains("volume db: the move failed"), "{unfinished}");
+
+    pair.cluster.lab.slow(replica, None);
+    pair.power_on(owner);
+    pair.cluster.wait_for("the end of the drain", || {
+        let drain = pair.master().get(&format!("/v1/bramble/agents/{source}/drain"));
+        (drain["state"] == "drained").then_some(())
+    });
+    assert_eq!(pair.master().volume("db")["host"], destination.as_str());
+    assert_eq!(pair.master().shell("db", "cksum data/file"), written);
 }
 
 #[e2e(slots = 3, seconds = 30)]

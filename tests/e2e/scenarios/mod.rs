@@ -69,6 +69,6 @@ mod uninstall;
 mod unreachable;
 mod users;
 mod volume_copies;
-mod volume_faults;
+pub mod volume_faults;
 pub mod volumes;
 mod why;

@@ -3,6 +3,7 @@
 use crate::scenarios::volume_faults::{alert, assert_intact, two_copies, with_btrfs_wrapper};
 use crate::scenarios::volumes::{create, sh, snapshot_of_kind};
 use bramble_tests::{JoinedAgent, Node, e2e, eventually, require_btrfs, volume_app};
+use std::path::Path;
 use std::time::Duration;
 
 /// Changes a file in read-only snapshots, with `BTRFS_IOC_SUBVOL_SETFLAGS`. Its checksums remain valid.
@@ -19,15 +20,15 @@ for path in glob.glob("volumes/*/*-scheduled/file"):
     print(path)
 "#;
 
-fn falsify(replica: &JoinedAgent) {
-    assert_ne!(sh(&replica.run_dir, &format!("python3 -c '{FALSIFY}'")), "");
+fn falsify(run_dir: &Path) {
+    assert_ne!(sh(run_dir, &format!("python3 -c '{FALSIFY}'")), "");
 }
 
 #[e2e(seconds = 30)]
 fn the_original_of_a_move_is_kept_only_if_the_copy_differs() {
     let node = Node::builder().name("first").start();
     let second = two_copies(&node, "first");
-    falsify(&second);
+    falsify(&second.run_dir);
     node.succeeds(&["volume", "move", "db", "second"]);
     let diverged = snapshot_of_kind(&node, "db", "diverged");
     eventually("an alert", || alert(&node, "volume-diverged"));
@@ -47,12 +48,28 @@ fn the_original_of_a_move_is_kept_only_if_the_copy_differs() {
 }
 
 #[e2e(seconds = 30)]
+fn a_node_is_not_removed_while_it_has_the_only_correct_copy_of_a_move() {
+    let node = Node::builder().name("first").start();
+    let _second = two_copies(&node, "second");
+    falsify(&node.run_dir());
+    let refusal = node.fails(&["node", "rm", "second", "--yes"]);
+    assert!(refusal.contains("only second has the diverged snapshot"), "{refusal}");
+
+    let diverged = snapshot_of_kind(&node, "db", "diverged");
+    node.succeeds(&["volume", "rollback", "db", &diverged]);
+    assert_intact(&node);
+    node.succeeds(&["volume", "rm", "db", "--snapshot", &diverged]);
+    node.succeeds(&["node", "rm", "second", "--yes"]);
+    assert_intact(&node);
+}
+
+#[e2e(seconds = 30)]
 fn a_replica_that_differs_from_its_owner_is_sent_again() {
     let mut node = Node::builder().name("first").prepare();
     node.set_timer("volume-verification", Duration::from_secs(1));
     node.up();
     let second = two_copies(&node, "first");
-    falsify(&second);
+    falsify(&second.run_dir);
     eventually("a correct copy", || {
         let starts = sh(&second.run_dir, "head -qc 6 volumes/*/*-scheduled/file; true");
         (starts.contains("marker") && !starts.contains("FALSE")).then_some(())

@@ -70,6 +70,7 @@ async fn follow_assignments(volume: &Volume) {
                 verified: report.verified,
                 is_reverted: volume.store.is_reverted(),
                 has_subvolumes: report.has_subvolumes,
+                has_unproven_move: volume.store.meta().unproven.is_some(),
             };
             if !matches!(assignment.role, VolumeRole::Primary(_)) {
                 report.replicas.clear();

@@ -7,7 +7,7 @@ use crate::commands::wait::POLL_INTERVAL_MS;
 use crate::output::{print, print_json};
 use crate::table::Table;
 use anyhow::Result;
-use bramble_protocol::native::{DrainTask, DrainView};
+use bramble_protocol::native::{BlockedVolume, DrainTask, DrainView};
 use bramble_protocol::operations as op;
 use clap::Args;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ pub struct DrainArgs {
     /// Kill the tasks of Mesos frameworks, so that their schedulers can launch them elsewhere
     #[arg(long)]
     kill_framework_tasks: bool,
-    /// Wait until no tasks remain. On timeout, list the remaining tasks and exit with 4
+    /// Wait until the tasks and volumes have moved. On timeout, list those that remain and exit with 4
     #[arg(long)]
     wait: bool,
     /// Maximum time to wait
@@ -60,7 +60,7 @@ pub async fn drain(client: &Client, global: &GlobalArgs, args: DrainArgs) -> Res
             break;
         }
         if Instant::now() >= deadline {
-            let message = remaining_tasks(&view);
+            let message = remaining(&view);
             return Err(ClientError::TimedOut { seconds: args.timeout, message }.into());
         }
         tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
@@ -84,10 +84,11 @@ fn show(global: &GlobalArgs, response: ApiResponse<DrainView>) -> Result<u8> {
 }
 
 fn render(view: &DrainView) -> String {
-    let summary = match view.state.as_str() {
+    let mut summary = match view.state.as_str() {
         "open" => format!("{} is schedulable\n", view.host),
         _ => format!("{} is {}, {} left\n", view.host, view.state, tasks(view.tasks.len())),
     };
+    summary.extend(volume_lines(view).map(|line| format!("  {line}\n")));
     if view.state == "open" || view.tasks.is_empty() {
         return summary;
     }
@@ -104,16 +105,22 @@ fn progress(view: &DrainView) -> String {
         return format!("{} was undrained\n", view.host);
     }
     let mut text = format!("{}: {} left\n", view.host, tasks(view.tasks.len()));
-    view.volumes.iter().for_each(|volume| text.push_str(&format!("  moving volume {volume}\n")));
+    text.extend(volume_lines(view).map(|line| format!("  {line}\n")));
     view.images.iter().for_each(|image| text.push_str(&format!("  copying image {image}\n")));
     let blocked = view.tasks.iter().filter(|task| !task.goes);
     blocked.for_each(|task| text.push_str(&format!("  {}\n", line(task))));
     text
 }
 
-fn remaining_tasks(view: &DrainView) -> String {
-    let lines: Vec<String> = view.tasks.iter().map(line).collect();
+fn remaining(view: &DrainView) -> String {
+    let lines: Vec<String> = view.tasks.iter().map(line).chain(volume_lines(view)).collect();
     format!("{} left on {}: {}", tasks(view.tasks.len()), view.host, lines.join("; "))
+}
+
+fn volume_lines(view: &DrainView) -> impl Iterator<Item = String> {
+    let moving = view.volumes.iter().map(|name| format!("moving volume {name}"));
+    let blocked = view.blocked_volumes.iter();
+    moving.chain(blocked.map(|BlockedVolume { name, message }| format!("volume {name}: {message}")))
 }
 
 fn line(task: &DrainTask) -> String {
@@ -167,7 +174,7 @@ mod tests {
     fn reports_remaining_and_unmovable_tasks() {
         let both = view("draining", &[("t1", true, "stops"), ("t2", false, "stays")]);
         assert_eq!(progress(&both), "pi-1: 2 tasks left\n  t2: stays\n");
-        assert_eq!(remaining_tasks(&both), "2 tasks left on pi-1: t1: stops; t2: stays");
+        assert_eq!(remaining(&both), "2 tasks left on pi-1: t1: stops; t2: stays");
         let text = render(&both);
         assert!(text.starts_with("pi-1 is draining, 2 tasks left\nTASK"), "{text}");
         assert!(text.contains("t1     /a    stops"), "{text}");

@@ -23,8 +23,9 @@ pub struct RemoveArgs {
     /// Do not prompt for confirmation
     #[arg(long)]
     yes: bool,
-    /// Do not move replicated volumes first, and lose the writes since their last copy. Give up loaded
-    /// images that no other node can take. Do not require a report from a newer node with the same name
+    /// Do not move replicated volumes first, and lose the writes since their last copy. Give up the originals
+    /// of recent moves, diverged snapshots, and loaded images that no other node can take.
+    /// Do not require a report from a newer node with the same name
     #[arg(long)]
     force: bool,
     /// The node or its disk may be in other hands. Also replace the HTTPS CA and ACME certificates, and

@@ -117,6 +117,8 @@ alert_kinds! {
     /// A node has data that its volume lacks: a `diverged` snapshot after a failover or a move, or orphaned data
     /// with the volume's name.
     VolumeDiverged: "volume-diverged", Cluster, Immediate;
+    /// A [drain](nodes.md#tasks-that-stay-on-a-drained-node) has failed to move a volume.
+    DrainFailed: "drain-failed", Cluster, Short;
     /// A volume is set to [fail over automatically](../guides/volumes.md#automatic-failover), but cannot.
     FailoverBlocked: "failover-blocked", Cluster, Long;
     /// The last [scheduled backup](../guides/backup-and-recovery.md#schedule-backups) failed or is partial, or its

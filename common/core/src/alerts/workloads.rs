@@ -3,9 +3,10 @@
 use super::{Alert, AlertKind as Kind, AlertSubject};
 use crate::condition::{self, Problem, launch_problem};
 use crate::model::{
-    AppRecord, Instance, JobName, JobRecord, ReplicaState, State, Time, Trigger, VolumeFormat,
-    VolumeRecord,
+    AgentId, AppRecord, Instance, JobName, JobRecord, ReplicaState, State, Time, Trigger,
+    VolumeFormat, VolumeRecord,
 };
+use crate::volumes::{Evacuation, evacuations};
 use std::collections::BTreeSet;
 
 /// How long a job run may stay unscheduled before it raises an alert. The limit is higher than for
@@ -22,6 +23,7 @@ pub(super) fn alerts(state: &State, now: Time) -> Vec<Alert> {
             format!("bramble volume inspect {}", volume.name),
         ));
     }
+    alerts.extend(state.draining.keys().flat_map(|node| failed_evacuations(state, node)));
     for health in condition::of_all(state, now) {
         let Some(main) = health.problem else { continue };
         let other = launch_problem(state, health.record, now).filter(|other| *other != main);
@@ -50,6 +52,20 @@ pub(super) fn alerts(state: &State, now: Time) -> Vec<Alert> {
         AlertSubject::Job(name.clone()).alert(Kind::JobPending, what, format!("bramble why {name}"))
     }));
     alerts
+}
+
+fn failed_evacuations<'a>(state: &'a State, node: &'a AgentId) -> impl Iterator<Item = Alert> {
+    evacuations(state, node).filter_map(|(_, volume, evacuation)| {
+        let Evacuation::Failed { failure, .. } = evacuation else { return None };
+        let host = state.agent_name(node);
+        Some(AlertSubject::Volume(volume.name.clone()).alert(
+            Kind::DrainFailed,
+            format!("it is still on the draining node {host}, because {}", failure.message),
+            format!(
+                "wait for the next attempt, or start one with `bramble node drain {host} --wait`"
+            ),
+        ))
+    })
 }
 
 fn app_alert(state: &State, record: &AppRecord, problem: Problem<'_>) -> Alert {

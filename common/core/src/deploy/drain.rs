@@ -7,7 +7,7 @@ use crate::model::{
     AgentId, App, AppId, DeploymentId, Goal, Instance, InstanceId, Reservation, State, Task,
 };
 use crate::scheduler::Reason;
-use crate::volumes::leaves_with_drain;
+use crate::volumes::Evacuation;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A task that is still on the agent.
@@ -34,6 +34,8 @@ pub enum DrainStatus {
     Run,
     /// The task's persistent data is on this agent.
     Data,
+    /// The drain includes the task's volume, but cannot move it now.
+    VolumeBlocked,
     /// The task uses a device on this agent, and migrates once the device is plugged in elsewhere.
     Device,
     /// The task migrates after these deployments of its app finish.
@@ -69,8 +71,11 @@ pub fn remaining_tasks<'a>(state: &'a State, agent_id: &'a AgentId) -> Vec<Remai
         if has_data || instance.reservation.is_some() {
             let reserved = instance.reservation.iter().flat_map(Reservation::volume_ids);
             let mut volumes = reserved.chain(task.volumes.values());
-            let leaves = volumes.next().is_some_and(|id| leaves_with_drain(state, id));
-            return if leaves { DrainStatus::Migrating } else { DrainStatus::Data };
+            return match volumes.next().and_then(|id| Evacuation::of(state, id)) {
+                Some(evacuation) if evacuation.is_leaving() => DrainStatus::Migrating,
+                Some(_) => DrainStatus::VolumeBlocked,
+                None => DrainStatus::Data,
+            };
         }
         if state.is_unreachable(task) {
             return DrainStatus::Unreachable;

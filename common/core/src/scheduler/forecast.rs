@@ -8,6 +8,7 @@ use crate::model::{
     AgentId, App, AppId, Demand, Goal, Ineligibility, Instance, InstanceId, PortRange, ProjectSpec,
     Reservation, State, TaskPlacement, VolumeConflict,
 };
+use crate::volumes::Evacuation;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of instances considered, so that a mistyped count of millions cannot keep the
@@ -61,10 +62,9 @@ pub fn forecast_pending(state: &State, offers: Vec<Offer>, app: &App) -> Forecas
 
 /// Returns whether an app mounts a named volume that stays on a drained node.
 fn has_stranded_volume(state: &State, app: &App) -> bool {
-    app.named_mounts().filter_map(|mount| state.volume_named(mount.name)).any(|(_, volume)| {
-        let drain = volume.node.as_ref().and_then(|node| state.draining.get(node));
-        let may_leave = volume.moving_to().is_some() || volume.desired_replicas() > 0;
-        drain.is_some_and(|drain| !drain.moves_volumes && !may_leave)
+    app.named_mounts().filter_map(|mount| state.volume_named(mount.name)).any(|(id, volume)| {
+        volume.node.as_ref().is_some_and(|node| state.is_draining(node))
+            && !Evacuation::of(state, id).is_some_and(Evacuation::is_leaving)
     })
 }
 

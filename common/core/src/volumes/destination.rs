@@ -1,9 +1,7 @@
-//! Checks whether volumes can move to a node, and chooses the node for a drain.
+//! Checks whether volumes can move to a node, and chooses the best one.
 
-use crate::command::{VolumeChange, VolumeRejection};
-use crate::model::{
-    AgentId, OperationKind, ReplicaState, Resources, State, VolumeFormat, VolumeId, VolumeRecord,
-};
+use crate::command::VolumeRejection;
+use crate::model::{AgentId, ReplicaState, Resources, State, VolumeId, VolumeRecord};
 use crate::scheduler::{AgentFit, free_resources, storage_conflict};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -126,28 +124,4 @@ pub(crate) fn check_move<'a>(
 /// Returns the best node to which a volume can move.
 pub fn best_destination<'a>(state: &'a State, id: &'a VolumeId) -> Option<&'a AgentId> {
     Relocation::of(state, id).ok()?.best_destination()
-}
-
-/// Returns the move that takes a volume off its draining node. A move that has failed during this
-/// drain is not repeated.
-pub(super) fn evacuation(
-    state: &State,
-    id: &VolumeId,
-    volume: &VolumeRecord,
-) -> Option<VolumeChange> {
-    let drain = state.draining.get(volume.node.as_ref()?)?;
-    let may_move = |volume: &VolumeRecord| {
-        let is_replicated = volume.format == VolumeFormat::Btrfs && volume.desired_replicas() > 0;
-        (drain.moves_volumes || is_replicated)
-            && volume.failure.as_ref().is_none_or(|failure| failure.at < drain.since)
-    };
-    let relocation = may_move(volume).then(|| Relocation::of(state, id))?.ok()?;
-    let to = relocation.records().all(may_move).then(|| relocation.best_destination())??.clone();
-    Some(VolumeChange::Begin { id: id.clone(), kind: OperationKind::Move { to } })
-}
-
-/// Returns whether a volume is moving off its draining node, or is about to.
-pub fn leaves_with_drain(state: &State, id: &VolumeId) -> bool {
-    let Some(volume) = state.volumes.get(id) else { return false };
-    volume.moving_to().is_some() || evacuation(state, id, volume).is_some()
 }

@@ -6,21 +6,22 @@
 
 mod copies;
 mod destination;
+mod evacuation;
 mod failover;
+mod removal;
 mod replicas;
 mod requests;
 mod reversion;
 
 pub(crate) use copies::substitutes;
 pub use copies::{VolumeCopy, copies, orphans, orphans_named, rejoined_owner};
-pub use destination::{best_destination, leaves_with_drain};
+pub use destination::best_destination;
 pub(crate) use destination::{check_move, check_storage};
+pub use evacuation::{Evacuation, evacuations, move_to_retry};
 pub use failover::{FAILOVER_POLL_MS, failover_blocker};
 pub(crate) use failover::{NO_COPY, automatic as automatic_failover};
-pub use requests::{
-    manual_failover, movable_before_removal, nodes_to_grow, promotion_before_removal,
-    snapshot_holder,
-};
+pub use removal::{RemovalObstacle, promotion_before_removal, removal_obstacle};
+pub use requests::{manual_failover, nodes_to_grow, snapshot_holder};
 
 use crate::command::{Command, FoundVolume, VolumeChange, VolumeRejection};
 use crate::model::{
@@ -169,6 +170,15 @@ impl VolumeRecord {
             || (self.is_reverted && self.node.as_ref() == Some(node))
     }
 
+    /// Whether a previous owner, whose `report` this is, has yet to compare its data with the current owner's.
+    pub fn is_comparing_on(&self, node: &AgentId, report: &VolumeReport) -> bool {
+        // The node learns of the comparison with its next assignment.
+        let awaits_demotion = self.replicas.contains_key(node)
+            && report.fault.is_none()
+            && report.data.is_some_and(|data| data.primary && data.format == VolumeFormat::Btrfs);
+        report.has_unproven_move || awaits_demotion
+    }
+
     /// Whether the owner has lost the data, and no failover could bring it back.
     pub fn has_lost_data(&self, reports: &VolumeReports, id: &VolumeId) -> bool {
         self.provisioned
@@ -224,7 +234,7 @@ pub fn reconcile(
         let next = |(id, volume): (&VolumeId, &VolumeRecord)| {
             adoption(state, id, volume, seen.reports)
                 .or_else(|| failover::automatic(state, id, volume, seen))
-                .or_else(|| destination::evacuation(state, id, volume))
+                .or_else(|| evacuation::next_move(state, id, seen.now))
                 .or_else(|| replicas::membership_change(state, id, volume, seen))
         };
         changes.extend(volumes.into_iter().find_map(next));

@@ -1,6 +1,6 @@
 //! The leader's decisions about users' requests for volumes.
 
-use super::{copies, fault_of, rejoined_owner, report_of, substitutes};
+use super::{copies, report_of, substitutes};
 use crate::command::{FoundVolume, VolumeChange};
 use crate::model::{
     AgentId, BYTES_PER_MIB, GROWN_FILE_BYTES_MIN, OperationKind, SnapshotId, State, VolumeId,
@@ -57,55 +57,6 @@ pub fn manual_failover(
         )),
         None => Ok(copy.promotion(id, volume)),
     }
-}
-
-/// Whether a volume's owner could still move it.
-fn is_working(
-    state: &State,
-    reports: &VolumeReports,
-    id: &VolumeId,
-    volume: &VolumeRecord,
-) -> bool {
-    volume.silent_owner(state, reports, id).is_none()
-        && volume.node.as_ref().is_some_and(|owner| fault_of(reports, owner, id).is_none())
-}
-
-/// Returns the names of the replicated volumes that a node should move before it is removed, because
-/// their other copies may lack its latest writes.
-pub fn movable_before_removal<'a>(
-    state: &'a State,
-    reports: &VolumeReports,
-    node: &AgentId,
-) -> Vec<&'a str> {
-    let movable = state.volumes.iter().filter(|(id, volume)| {
-        let has_copies = (volume.provisioned && volume.active_replicas().next().is_some())
-            || !substitutes(reports, id, volume).is_empty();
-        volume.node.as_ref() == Some(node)
-            && volume.needs_btrfs()
-            && has_copies
-            && is_working(state, reports, id, volume)
-    });
-    movable.map(|(_, volume)| volume.name.as_str()).collect()
-}
-
-/// Returns the change that gives a volume to its best copy before its owner `node` is removed.
-pub fn promotion_before_removal(
-    state: &State,
-    reports: &VolumeReports,
-    node: &AgentId,
-    id: &VolumeId,
-) -> Option<VolumeChange> {
-    let volume = state.volumes.get(id).filter(|volume| volume.node.as_ref() == Some(node))?;
-    let copy = *substitutes(reports, id, volume).first()?;
-    // The removal itself then promotes that replica.
-    if copy.better_absent_replica(state, id, volume, reports).is_some() {
-        return None;
-    }
-    // A disk can rejoin before its old identity counts as lost.
-    let is_owners_data = rejoined_owner(reports, id, volume).is_some();
-    // The old data of a plain volume on another node is no substitute for that on this one.
-    (is_owners_data || volume.needs_btrfs() || !is_working(state, reports, id, volume))
-        .then(|| copy.promotion(id, volume))
 }
 
 /// Returns a connected node that holds a snapshot, preferably the owner or an intact copy.

@@ -1,11 +1,12 @@
 //! The conditions under which a second writer of a volume may start.
 
 use crate::harness::*;
+use bramble_core::alerts::{AlertKind, derived_alerts};
 use bramble_core::command::{Command, NewVolume, VolumeChange};
 use bramble_core::model::*;
 use bramble_core::volumes::{
-    Observations, failing_copies, manual_failover, movable_before_removal, orphans_named,
-    promotion_before_removal, reconcile,
+    Evacuation, Observations, RemovalObstacle, failing_copies, manual_failover, move_to_retry,
+    orphans_named, promotion_before_removal, reconcile, removal_obstacle,
 };
 use bramble_core::what_if::{BestCopy, data_on};
 use std::collections::BTreeMap;
@@ -323,9 +324,10 @@ fn a_working_owner_must_move_its_volume_before_removal_even_if_the_replica_is_no
     let mut cluster = replicated(None);
     let owner = AgentId::new("n1");
     let reports = [(owner.clone(), [(id(&cluster), report(None))].into())].into();
-    assert!(movable_before_removal(&cluster.state, &reports, &owner).is_empty());
+    assert_eq!(removal_obstacle(&cluster.state, &reports, &owner), None);
     set_reachable(&mut cluster, true);
-    assert_eq!(movable_before_removal(&cluster.state, &reports, &owner), ["db"]);
+    let unmoved = RemovalObstacle::Unmoved { volumes: vec!["db"] };
+    assert_eq!(removal_obstacle(&cluster.state, &reports, &owner), Some(unmoved));
 }
 
 #[test]
@@ -463,6 +465,69 @@ fn a_plain_volume_is_examined_only_after_a_change_or_while_its_node_is_evacuated
     let kind = OperationKind::Move { to: AgentId::new("n2") };
     let moved = [Command::ChangeVolume(VolumeChange::Begin { id, kind })];
     assert_eq!(reconcile(&cluster.state, &seen, &Scope::default()), moved);
+}
+
+fn fail_operation(cluster: &mut TestCluster) {
+    let operation = record(cluster).operation.as_ref().expect("an operation").id;
+    cluster.must(Command::ChangeVolume(VolumeChange::End { operation, error: Some("cut".into()) }));
+}
+
+#[test]
+fn a_drain_reports_a_failed_move_and_retries_it_after_growing_delays() {
+    let mut cluster = plain();
+    let (id, n1) = (id(&cluster), AgentId::new("n1"));
+    cluster.must(Command::Drain { agent_id: n1.clone() });
+    assert_eq!(Evacuation::of(&cluster.state, &id), None);
+    cluster.must(Command::ChangeVolume(VolumeChange::Evacuate { agent_id: n1.clone() }));
+    settle(&mut cluster, &[], 0);
+    for delay_ms in [10_000, 10_000, 20_000, 40_000] {
+        assert_eq!(Evacuation::of(&cluster.state, &id), Some(Evacuation::Moving));
+        fail_operation(&mut cluster);
+        let alerts = derived_alerts(&cluster.state, &[], Time(cluster.clock).into());
+        assert!(alerts.iter().any(|alert| alert.kind == AlertKind::DrainFailed), "{alerts:?}");
+        assert!(move_to_retry(&cluster.state, &n1, &id).is_some());
+        assert_eq!(move_to_retry(&cluster.state, &AgentId::new("n2"), &id), None);
+        cluster.clock += delay_ms - 1000;
+        assert_eq!(next_change(&cluster, &[], 3, 0), None);
+        cluster.clock += 1100;
+        settle(&mut cluster, &[], 0);
+    }
+}
+
+#[test]
+fn a_volume_that_no_node_can_take_holds_up_its_drain() {
+    let mut cluster = plain();
+    let (id, n1) = (id(&cluster), AgentId::new("n1"));
+    cluster.must(Command::SetReachable { agent_id: AgentId::new("n2"), reachable: false });
+    cluster.must(Command::Drain { agent_id: n1.clone() });
+    cluster.must(Command::ChangeVolume(VolumeChange::Evacuate { agent_id: n1 }));
+    let obstacle = Evacuation::of(&cluster.state, &id).unwrap().obstacle(&cluster.state, &id);
+    assert_eq!(obstacle.unwrap(), "cannot use node n2 for volume 'db': it is unreachable");
+}
+
+#[test]
+fn a_previous_owner_is_not_removed_while_it_may_have_the_only_correct_copy() {
+    let (cluster, n2) = (replicated(None), AgentId::new("n2"));
+    let obstacle = |reports: &[(&str, &VolumeReport)]| {
+        let entry = |(node, report): &(&str, &VolumeReport)| {
+            (AgentId::new(*node), [(id(&cluster), (*report).clone())].into())
+        };
+        removal_obstacle(&cluster.state, &reports.iter().map(entry).collect(), &n2)
+    };
+    let (proven, unproven) = (report(None), Some(RemovalObstacle::Unproven { volume: "db" }));
+    assert_eq!(obstacle(&[("n2", &proven)]), None);
+
+    let mut not_demoted = proven.clone();
+    not_demoted.data.as_mut().unwrap().primary = true;
+    assert_eq!(obstacle(&[("n2", &not_demoted)]), unproven);
+    let comparing = VolumeReport { has_unproven_move: true, ..proven.clone() };
+    assert_eq!(obstacle(&[("n2", &comparing)]), unproven);
+
+    let mut differs = proven;
+    differs.snapshots[0].kind = SnapshotKind::Diverged;
+    let diverged = RemovalObstacle::Diverged { volume: "db", snapshot: differs.snapshots[0].id };
+    assert_eq!(obstacle(&[("n2", &differs)]), Some(diverged));
+    assert_eq!(obstacle(&[("n2", &differs), ("n3", &differs)]), None);
 }
 
 #[test]

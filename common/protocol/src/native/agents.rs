@@ -156,9 +156,19 @@ pub struct DrainView {
     /// The volumes that are moving off the agent or are about to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
+    /// The volumes that the drain includes, but cannot move now.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub blocked_volumes: Vec<BlockedVolume>,
     /// The images of which the agent has the last copy, and which are being copied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<String>,
+}
+
+/// A volume that is still on a draining agent, with the reason.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BlockedVolume {
+    pub name: String,
+    pub message: String,
 }
 
 /// A task that is still on a draining agent, with the reason.

@@ -111,6 +111,19 @@ pub struct ReplicaView {
     pub current: bool,
     /// The bytes that the owner has sent to the replica since its process started.
     pub sent_bytes: u64,
+    #[serde(default)]
+    pub comparison: Comparison,
+}
+
+/// Whether a previous owner is comparing its original with the copy that was moved.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum Comparison {
+    #[default]
+    Idle,
+    Running,
+    /// The node does not report the volume.
+    Unknown,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -12,6 +12,7 @@ use bramble_core::model::{
     Agent, AgentChange, AgentId, BYTES_PER_MIB, Occurrence, Offer, OfferedDevice, ROLE_ANY,
     Resources, State, Task, Vitals,
 };
+use bramble_core::volumes::evacuations;
 use bramble_protocol::native::{AgentPatch, AgentView, Amounts, DeviceView, HardwareView};
 use http::StatusCode;
 
@@ -213,21 +214,9 @@ pub(super) fn drain_state(state: &State, agent_id: &AgentId) -> &'static str {
     match (state.is_draining(agent_id), state.tasks_on(agent_id).next()) {
         (false, _) => "open",
         (true, Some(_)) => "draining",
-        (true, None) if leaving_volumes(state, agent_id).next().is_some() => "draining",
+        (true, None) if evacuations(state, agent_id).next().is_some() => "draining",
         (true, None) => "drained",
     }
-}
-
-/// Returns the volumes that a drain is moving off an agent, or is about to.
-pub(super) fn leaving_volumes<'a>(
-    state: &'a State,
-    agent_id: &'a AgentId,
-) -> impl Iterator<Item = &'a bramble_core::model::VolumeRecord> {
-    let owned =
-        state.volumes.iter().filter(move |(_, volume)| volume.node.as_ref() == Some(agent_id));
-    owned
-        .filter(|(id, _)| bramble_core::volumes::leaves_with_drain(state, id))
-        .map(|(_, volume)| volume)
 }
 
 pub(super) fn amounts(resources: &Resources) -> Amounts {

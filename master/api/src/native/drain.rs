@@ -1,6 +1,6 @@
 //! Starts and stops draining an agent, and lists its remaining tasks.
 
-use super::agents::{drain_state, find, leaving_volumes};
+use super::agents::{drain_state, find};
 use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
@@ -9,7 +9,8 @@ use bramble_core::command::{Command, FrameworkChange, VolumeChange};
 use bramble_core::deploy::{self, DrainStatus, RemainingTask};
 use bramble_core::model::{AgentId, Goal, Instance, State};
 use bramble_core::scheduler::Reason;
-use bramble_protocol::native::{DrainTask, DrainView};
+use bramble_core::volumes::{evacuations, move_to_retry};
+use bramble_protocol::native::{BlockedVolume, DrainTask, DrainView};
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use http::StatusCode;
@@ -44,6 +45,15 @@ pub(crate) async fn start_drain(
         let evacuate = VolumeChange::Evacuate { agent_id: agent_id.clone() };
         change::commit(call, Command::ChangeVolume(evacuate)).await?;
     }
+    for id in store.read(|state| Vec::from_iter(state.volumes.keys().cloned())) {
+        if let Some(retry) = store.read(|state| move_to_retry(state, &agent_id, &id)) {
+            match change::commit(call, Command::ChangeVolume(retry)).await {
+                Ok(_) => {}
+                // The volume loop may have begun the same move, and otherwise retries it later.
+                Err(error) => tracing::info!(volume_id = %id, %error, "failed to retry a move"),
+            }
+        }
+    }
     if op.kill_framework_tasks {
         for kill in store.read(|state| framework_kills(state, &agent_id)) {
             change::commit(call, kill).await?;
@@ -76,6 +86,15 @@ fn framework_kills(state: &State, agent_id: &AgentId) -> Vec<Command> {
 fn view(state: &State, name: &str) -> Result<DrainView, ApiError> {
     let agent = find(state, name)?;
     let tasks = deploy::remaining_tasks(state, &agent.id);
+    let mut volumes = Vec::new();
+    let mut blocked_volumes = Vec::new();
+    for (id, volume, evacuation) in evacuations(state, &agent.id) {
+        let name = volume.name.clone();
+        match evacuation.obstacle(state, id) {
+            Some(message) => blocked_volumes.push(BlockedVolume { name, message }),
+            None => volumes.push(name),
+        }
+    }
     Ok(DrainView {
         images: Vec::new(),
         agent_id: agent.id.to_string(),
@@ -83,7 +102,8 @@ fn view(state: &State, name: &str) -> Result<DrainView, ApiError> {
         state: drain_state(state, &agent.id).into(),
         since: state.draining.get(&agent.id).map(|drain| timestamp::format(drain.since)),
         tasks: tasks.iter().flat_map(|remaining| rows(state, &agent.id, remaining)).collect(),
-        volumes: leaving_volumes(state, &agent.id).map(|volume| volume.name.clone()).collect(),
+        volumes,
+        blocked_volumes,
     })
 }
 
@@ -133,6 +153,7 @@ fn describe_drain_status(state: &State, agent_id: &AgentId, status: &DrainStatus
         DrainStatus::Data => "cannot migrate: its app has a volume on this node. Drain with \
              --move-volumes, or run `bramble volume move`"
             .into(),
+        DrainStatus::VolumeBlocked => "cannot migrate until its volume has moved".into(),
         DrainStatus::Device => {
             "cannot migrate: it uses a device on this node. Unplug the device to move the \
              task"

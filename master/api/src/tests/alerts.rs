@@ -25,6 +25,7 @@ fn subject(kind: AlertKind) -> AlertSubject {
             AlertKind::VolumeDegraded
             | AlertKind::VolumeUnavailable
             | AlertKind::VolumeDiverged
+            | AlertKind::DrainFailed
             | AlertKind::FailoverBlocked,
             _,
         ) => AlertSubject::Volume("db".into()),

@@ -7,7 +7,9 @@ use crate::leader::volume_reports::VolumeReportBook;
 use bramble_core::autopilot::RaftRole;
 use bramble_core::command::Command;
 use bramble_core::model::{AgentId, NodeId, Scope, State, VolumeId, VolumeReports, VolumeRevision};
-use bramble_core::volumes::{FAILOVER_POLL_MS, Observations, failing_copies, reconcile, report_of};
+use bramble_core::volumes::{
+    Evacuation, FAILOVER_POLL_MS, Observations, evacuations, failing_copies, reconcile, report_of,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -123,7 +125,14 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                 }
                 _ => VOTER_POLL,
             });
-            (commands, pauses.min())
+            let drained = state.draining.keys().flat_map(|node| evacuations(state, node));
+            let retries = drained.filter_map(|(.., evacuation)| match evacuation {
+                Evacuation::Failed { retry_at, .. } if retry_at > now => {
+                    Some(Duration::from_millis(retry_at.since_ms(now)))
+                }
+                _ => None,
+            });
+            (commands, pauses.chain(retries).min())
         });
         if commands.is_empty() {
             backoff.reset();

@@ -40,6 +40,7 @@ impl Sample {
             age_seconds: Some(600),
             current: false,
             sent_bytes: 0,
+            comparison: <_>::default(),
         };
         sample.volumes.push(VolumeView {
             id: "data".into(),

@@ -11,7 +11,7 @@ use crate::planted::{self, Planted};
 use crate::port::Port;
 use bramble_core::command::{AppChange, Command, VolumeChange};
 use bramble_core::model::*;
-use bramble_core::volumes::{movable_before_removal, promotion_before_removal, report_of};
+use bramble_core::volumes::{promotion_before_removal, removal_obstacle, report_of};
 use bramble_master::propose::Propose;
 use rand::RngExt;
 use rand::seq::IteratorRandom;
@@ -190,7 +190,7 @@ impl Operator {
                     && volume.active_replicas().count() > 0
                     && is_working(id)
             });
-            let is_refused = !force && !movable_before_removal(state, reports, node).is_empty();
+            let is_refused = !force && removal_obstacle(state, reports, node).is_some();
             (
                 is_refused,
                 safe.map(|(id, _)| id.clone()).collect(),

@@ -5,7 +5,7 @@ use crate::commands::args::GlobalArgs;
 use crate::output::{escape_line, print, print_json};
 use crate::table::{Table, age, size};
 use anyhow::Result;
-use bramble_protocol::native::{VolumeState, VolumeView};
+use bramble_protocol::native::{Comparison, VolumeState, VolumeView};
 use bramble_protocol::operations as op;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -144,7 +144,11 @@ pub(super) async fn inspect(client: &Client, global: &GlobalArgs, name: &str) ->
             Some(seconds) => format!(", copy is {} old", age(seconds)),
             None => String::new(),
         };
-        fields.push(("Replica", format!("{}: {state}{copy}", replica.host)));
+        let comparison = match replica.comparison {
+            Comparison::Running => ", comparing its original with the moved copy",
+            Comparison::Idle | Comparison::Unknown => "",
+        };
+        fields.push(("Replica", format!("{}: {state}{copy}{comparison}", replica.host)));
     }
     let failure =
         volume.last_failure.iter().map(|failure| format!("{} ({})", failure.message, failure.at));

@@ -2,13 +2,14 @@
 
 mod archive;
 mod list;
+mod node_removal;
 mod operations;
 mod removal;
 
 pub(crate) use list::retention_notice;
+pub(crate) use node_removal::NodeVolumes;
 pub(crate) use operations::wait_for_replication;
 pub(crate) use operations::{is_of_project, name_in_backups, remove_unused};
-pub(crate) use removal::NodeVolumes;
 
 pub(crate) use archive::import_with;
 pub(crate) use operations::follow;

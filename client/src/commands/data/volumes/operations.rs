@@ -12,7 +12,7 @@ use bramble_protocol::native::{VolumeAction, VolumeView};
 use bramble_protocol::operations as op;
 use std::time::Duration;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Prints `message`, or the volume as JSON.
 pub(super) async fn finish(

@@ -94,6 +94,9 @@ pub struct VolumeReport {
     /// Whether the live data has subvolumes, which snapshots leave out.
     #[serde(default)]
     pub has_subvolumes: bool,
+    /// Whether the node was the source of a move, and keeps the original until the copy is proven equal.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unproven_move: bool,
 }
 
 /// Why a node's copy cannot be trusted.

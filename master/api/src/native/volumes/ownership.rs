@@ -9,7 +9,7 @@ use axum::body::Body;
 use bramble_core::command::VolumeChange;
 use bramble_core::model::{AgentId, OperationKind, State, VolumeId, VolumeOperation};
 use bramble_core::volumes::{
-    best_destination, manual_failover, movable_before_removal, promotion_before_removal,
+    RemovalObstacle, best_destination, manual_failover, promotion_before_removal, removal_obstacle,
 };
 use bramble_protocol::native::VolumeAction;
 use http::StatusCode;
@@ -72,7 +72,7 @@ pub(crate) async fn fail_over(
 /// Prepares the removal of a node: each of its volumes goes to the best copy on another node.
 ///
 /// # Errors
-/// Without `force`, the node can still move a volume that would otherwise lose its latest writes,
+/// Without `force`, the node is connected and has data that may be on no other node,
 /// or a newer node with its name has not reported its volumes.
 pub(crate) async fn take_from(
     call: &RequestContext,
@@ -89,14 +89,14 @@ pub(crate) async fn take_from(
     {
         return Err(error);
     }
-    let movable = store.read(|state| {
-        book.read(|reports| movable_before_removal(state, reports, &owner).join(", "))
+    let refusal = store.read(|state| {
+        let obstacle = book.read(|reports| removal_obstacle(state, reports, &owner));
+        obstacle.map(|obstacle| describe_obstacle(node, obstacle))
     });
-    if !movable.is_empty() && !force {
-        return Err(ApiError::Volume(format!(
-            "{node} has writes that the other copies of {movable} may lack. Move them first with `bramble node drain \
-             {node} --wait`, or give those writes up with `bramble node rm {node} --force`"
-        )));
+    if let Some(refusal) = refusal
+        && !force
+    {
+        return Err(ApiError::Volume(refusal));
     }
     if let Err(error) = bramble_master::image_copies::take_from(&call.api().leader()?, &owner).await
         && !force
@@ -114,4 +114,23 @@ pub(crate) async fn take_from(
         }
     }
     Ok(())
+}
+
+fn describe_obstacle(node: &str, obstacle: RemovalObstacle<'_>) -> String {
+    match obstacle {
+        RemovalObstacle::Unmoved { volumes } => format!(
+            "{node} has writes that the other copies of {} may lack. Move them first with `bramble node drain \
+             {node} --wait`, or give those writes up with `bramble node rm {node} --force`",
+            volumes.join(", ")
+        ),
+        RemovalObstacle::Unproven { volume } => format!(
+            "{node} has the original of volume {volume}, and is still comparing it with the copy that was moved. Try \
+             again later, or run `bramble node rm {node}`, which waits for the result"
+        ),
+        RemovalObstacle::Diverged { volume, snapshot } => format!(
+            "only {node} has the diverged snapshot {snapshot}, with data that volume {volume} lacks. Save it with \
+             `bramble volume export {volume} --snapshot {snapshot}`, and then run `bramble volume rm {volume} \
+             --snapshot {snapshot}`"
+        ),
+    }
 }

@@ -10,8 +10,8 @@ use bramble_core::model::{
 use bramble_core::volumes::{copies, failover_blocker, rejoined_owner};
 use bramble_protocol::message::{StreamRequest, VolumeSummary};
 use bramble_protocol::native::{
-    OperationFailureView, OperationView, ReplicaView, ReplicationView, SnapshotView, VolumeState,
-    VolumeView,
+    Comparison, OperationFailureView, OperationView, ReplicaView, ReplicationView, SnapshotView,
+    VolumeState, VolumeView,
 };
 use bramble_protocol::timestamp;
 use futures_util::future::join_all;
@@ -207,6 +207,11 @@ impl Context<'_> {
             age_seconds: newest.map(|snapshot| self.now.since_ms(snapshot.taken_at) / 1000),
             current: sent.is_some_and(|sent| sent.has_newest),
             sent_bytes: sent.map_or(0, |sent| sent.sent_bytes),
+            comparison: match own {
+                Some(report) if volume.is_comparing_on(agent_id, report) => Comparison::Running,
+                Some(_) => Comparison::Idle,
+                None => Comparison::Unknown,
+            },
         }
     }
 }
