@@ -55,11 +55,13 @@ pub async fn prompt_hidden(prompt: &str) -> Result<String> {
 #[error("canceled")]
 pub struct Interrupted;
 
-/// Ends `work` at Ctrl-C. After a hidden prompt, the signal no longer ends the process by itself.
+/// Ends `work` at Ctrl-C. After a hidden prompt or a volume operation, the signal no longer ends the process by itself.
 pub async fn unless_interrupted<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::select! {
-        result = Box::pin(work) => result,
+        // A signal is lost until its future has been polled, so that comes before any work.
+        biased;
         _ = tokio::signal::ctrl_c() => Err(Interrupted.into()),
+        result = Box::pin(work) => result,
     }
 }
 

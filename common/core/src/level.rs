@@ -126,4 +126,4 @@ pub const KEPT_DIGESTS: Feature = Feature(13);
 /// An app's previous version keeps being launched until an update has pulled its images.
 pub const IMAGE_WAITS: Feature = Feature(13);
 /// Agents hash their copies of a volume for each other.
-pub(crate) const COMPARED_COPIES: Feature = Feature(13);
+pub const COMPARED_COPIES: Feature = Feature(13);

@@ -3,7 +3,11 @@
 use crate::scenarios::volume_faults::{alert, assert_intact, two_copies, with_btrfs_wrapper};
 use crate::scenarios::volumes::{create, sh, snapshot_of_kind};
 use bramble_tests::{JoinedAgent, Node, e2e, eventually, require_btrfs, volume_app};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
+use std::process::Stdio;
 use std::time::Duration;
 
 /// Changes a file in read-only snapshots, with `BTRFS_IOC_SUBVOL_SETFLAGS`. Its checksums remain valid.
@@ -61,6 +65,25 @@ fn a_node_is_not_removed_while_it_has_the_only_correct_copy_of_a_move() {
     node.succeeds(&["volume", "rm", "db", "--snapshot", &diverged]);
     node.succeeds(&["node", "rm", "second", "--yes"]);
     assert_intact(&node);
+}
+
+#[e2e(seconds = 20)]
+fn ctrl_c_during_the_comparison_keeps_the_node() {
+    let node = Node::builder().name("first").start();
+    let _second = two_copies(&node, "second");
+    node.succeeds(&["volume", "update", "db", "--size", "128M"]);
+    // The comparison takes 25 seconds.
+    node.shell("app", "head -c 100000000 /dev/zero > data/large");
+    let mut command = node.command(&["node", "rm", "second", "--yes"]);
+    let mut removal = command.stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(removal.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.contains("comparing")));
+    kill(Pid::from_raw(removal.id().cast_signed()), Signal::SIGINT).unwrap();
+    assert_eq!(lines.next().unwrap(), "bramble: the node was not removed: canceled");
+    assert!(!removal.wait().unwrap().success());
+
+    let refusal = node.api("DELETE", "/v1/bramble/nodes/second", None);
+    assert!(refusal.status == 409 && refusal.body.contains("still comparing"), "{refusal:?}");
 }
 
 #[e2e(seconds = 30)]

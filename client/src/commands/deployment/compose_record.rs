@@ -9,6 +9,7 @@ use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::commands::data::project_files::remove_unused_files;
 use crate::commands::data::volumes;
+use crate::commands::terminal::unless_interrupted;
 use crate::commands::wait::{Until, WaitArgs};
 use crate::commands::workloads::groups::{self, Action};
 use crate::output::{note, print_json};
@@ -267,7 +268,8 @@ async fn move_home(
             && all.iter().all(|volume| !volume.users.contains(&app.id));
         is_free && tasks.iter().any(|task| task.app_id == app.id && task.slave_id != agent.id)
     });
-    groups::apply(client, Action::Restart, apps, false, &WaitArgs::until(Until::Started)).await?;
+    let wait = WaitArgs::until(Until::Started);
+    unless_interrupted(groups::apply(client, Action::Restart, apps, false, &wait)).await?;
     note!("the home node of {} is {home}", record.spec.name);
     Ok(())
 }

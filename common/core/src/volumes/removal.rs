@@ -1,6 +1,6 @@
 //! Decides whether a node can be removed without losing data, and which copies replace its own.
 
-use super::{fault_of, rejoined_owner, report_of, substitutes};
+use super::{Evacuation, fault_of, rejoined_owner, report_of, substitutes};
 use crate::command::VolumeChange;
 use crate::model::{
     AgentId, Snapshot, SnapshotId, SnapshotKind, State, VolumeId, VolumeRecord, VolumeReports,
@@ -11,6 +11,8 @@ use crate::model::{
 pub enum RemovalObstacle<'a> {
     /// The node owns these replicated volumes, whose other copies may lack its latest writes.
     Unmoved { volumes: Vec<&'a str> },
+    /// The volume is moving off the node, or a drain has yet to move it.
+    Leaving { volume: &'a str },
     /// The volume has moved off the node, and the copy is not proven equal to the original yet.
     Unproven { volume: &'a str },
     /// Only the node has this snapshot, with data that the volume lacks.
@@ -28,7 +30,15 @@ pub fn removal_obstacle<'a>(
     }
     state.volumes.iter().find_map(|(id, record)| {
         let volume = record.name.as_str();
-        if record.is_comparing_on(node, report_of(reports, node, id)?) {
+        let report = report_of(reports, node, id)?;
+        let is_leaving = record.moving_to().is_some() || Evacuation::of(state, id).is_some();
+        if is_leaving
+            && record.node.as_ref() == Some(node)
+            && is_working(state, reports, id, record)
+        {
+            return Some(RemovalObstacle::Leaving { volume });
+        }
+        if record.is_comparing_on(node, report) {
             return Some(RemovalObstacle::Unproven { volume });
         }
         let snapshot = sole_diverged_snapshot(reports, node, id)?.id;

@@ -487,11 +487,31 @@ fn a_drain_reports_a_failed_move_and_retries_it_after_growing_delays() {
         assert!(alerts.iter().any(|alert| alert.kind == AlertKind::DrainFailed), "{alerts:?}");
         assert!(move_to_retry(&cluster.state, &n1, &id).is_some());
         assert_eq!(move_to_retry(&cluster.state, &AgentId::new("n2"), &id), None);
-        cluster.clock += delay_ms - 1000;
+        cluster.clock += delay_ms - 1;
         assert_eq!(next_change(&cluster, &[], 3, 0), None);
-        cluster.clock += 1100;
+        cluster.clock += 1;
         settle(&mut cluster, &[], 0);
     }
+}
+
+#[test]
+fn a_node_is_not_removed_while_its_plain_volume_is_moving() {
+    let mut cluster = plain();
+    let (id, n1) = (id(&cluster), AgentId::new("n1"));
+    let reports = [(n1.clone(), [(id.clone(), report(None))].into())].into();
+    assert_eq!(removal_obstacle(&cluster.state, &reports, &n1), None);
+    let kind = OperationKind::Move { to: AgentId::new("n2") };
+    cluster.must(Command::ChangeVolume(VolumeChange::Begin { id, kind }));
+    let leaving = RemovalObstacle::Leaving { volume: "db" };
+    assert_eq!(removal_obstacle(&cluster.state, &reports, &n1), Some(leaving));
+
+    fail_operation(&mut cluster);
+    assert_eq!(removal_obstacle(&cluster.state, &reports, &n1), None);
+    cluster.must(Command::Drain { agent_id: n1.clone() });
+    cluster.must(Command::ChangeVolume(VolumeChange::Evacuate { agent_id: n1.clone() }));
+    assert!(removal_obstacle(&cluster.state, &reports, &n1).is_some());
+    set_reachable(&mut cluster, false);
+    assert_eq!(removal_obstacle(&cluster.state, &reports, &n1), None);
 }
 
 #[test]

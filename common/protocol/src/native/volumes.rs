@@ -119,9 +119,11 @@ pub struct ReplicaView {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Comparison {
-    #[default]
     Idle,
     Running,
+    /// The node, the owner or the leader runs a release that does not compare copies.
+    #[default]
+    Unsupported,
     /// The node does not report the volume.
     Unknown,
 }

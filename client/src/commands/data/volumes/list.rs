@@ -146,7 +146,7 @@ pub(super) async fn inspect(client: &Client, global: &GlobalArgs, name: &str) ->
         };
         let comparison = match replica.comparison {
             Comparison::Running => ", comparing its original with the moved copy",
-            Comparison::Idle | Comparison::Unknown => "",
+            Comparison::Idle | Comparison::Unsupported | Comparison::Unknown => "",
         };
         fields.push(("Replica", format!("{}: {state}{copy}{comparison}", replica.host)));
     }

@@ -4,6 +4,7 @@ use super::list::{table, used};
 use super::operations::{POLL_INTERVAL, follow};
 use super::removal::spare_copy;
 use crate::api::{Client, with_retries};
+use crate::commands::terminal::unless_interrupted;
 use crate::output::note;
 use anyhow::{Context, Result, bail};
 use bramble_protocol::native::{Comparison, ReplicaView, VolumeAction, VolumeView};
@@ -129,8 +130,16 @@ impl NodeVolumes {
         for volume in client.call(op::ListVolumes::new()).await?.parse()? {
             let has_moved = self.movable.iter().any(|moved| moved.id == volume.id);
             let comparison = replica_on(&volume, agent_id).map(|replica| replica.comparison);
+            if has_moved && comparison == Some(Comparison::Unsupported) {
+                bail!(
+                    "the node was not removed, because {} has moved, but its copy cannot be compared with the \
+                     original during an upgrade. Check the data, and then repeat this command",
+                    volume.display_name()
+                );
+            }
             if has_moved || comparison == Some(Comparison::Running) {
-                await_comparison(client, &volume, agent_id).await?;
+                let comparison = unless_interrupted(await_comparison(client, &volume, agent_id));
+                comparison.await.context("the node was not removed")?;
             }
         }
         Ok(())
@@ -150,9 +159,11 @@ async fn await_comparison(client: &Client, volume: &VolumeView, agent_id: &str) 
         let volume = with_retries(get).await?.parse()?;
         match replica_on(&volume, agent_id) {
             None | Some(ReplicaView { comparison: Comparison::Idle, .. }) => return Ok(()),
+            Some(ReplicaView { comparison: Comparison::Unsupported, .. }) => {
+                bail!("a node with an earlier release cannot compare {name}")
+            }
             Some(ReplicaView { reachable: false, host, .. }) => bail!(
-                "{host} was not removed, because it became unreachable before it had compared {name}. Try again when \
-                 it is reachable"
+                "{host} became unreachable before it had compared {name}. Try again when it is reachable"
             ),
             Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }

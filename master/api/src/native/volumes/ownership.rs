@@ -123,13 +123,18 @@ fn describe_obstacle(node: &str, obstacle: RemovalObstacle<'_>) -> String {
              {node} --wait`, or give those writes up with `bramble node rm {node} --force`",
             volumes.join(", ")
         ),
+        RemovalObstacle::Leaving { volume } => format!(
+            "volume {volume} has not finished moving off {node}. Wait with `bramble node drain {node} --wait`, or give \
+             its data up with `bramble node rm {node} --force`"
+        ),
         RemovalObstacle::Unproven { volume } => format!(
             "{node} has the original of volume {volume}, and is still comparing it with the copy that was moved. Try \
              again later, or run `bramble node rm {node}`, which waits for the result"
         ),
         RemovalObstacle::Diverged { volume, snapshot } => format!(
-            "only {node} has the diverged snapshot {snapshot}, with data that volume {volume} lacks. Save it with \
-             `bramble volume export {volume} --snapshot {snapshot}`, and then run `bramble volume rm {volume} \
+            "only {node} has the diverged snapshot {snapshot}, with data that volume {volume} lacks. The live data may be \
+             incomplete or damaged: compare it with `bramble volume export {volume} --snapshot {snapshot}`, and if \
+             necessary run `bramble volume rollback {volume} {snapshot}`. Then run `bramble volume rm {volume} \
              --snapshot {snapshot}`"
         ),
     }

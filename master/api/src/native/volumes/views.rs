@@ -3,6 +3,7 @@
 use crate::call::RequestContext;
 use crate::native::query_agent;
 use bramble_core::alerts::{Alert, AlertKind, VolumeFacts, degradation};
+use bramble_core::level;
 use bramble_core::model::{
     AgentId, AppId, ReplicaState, Reservation, ReservedNode, Snapshot, State, Time, VolumeId,
     VolumeRecord, VolumeReports, newest_copy,
@@ -198,6 +199,8 @@ impl Context<'_> {
             Some(ReplicaState::Stale) => "stale",
             Some(ReplicaState::Former) | None => "former",
         };
+        let compares = |node| self.state.agent_supports(node, level::COMPARED_COPIES);
+        let both_compare = compares(agent_id) && volume.node.iter().all(compares);
         ReplicaView {
             agent_id: agent_id.to_string(),
             host: self.state.agent_name(agent_id),
@@ -208,6 +211,7 @@ impl Context<'_> {
             current: sent.is_some_and(|sent| sent.has_newest),
             sent_bytes: sent.map_or(0, |sent| sent.sent_bytes),
             comparison: match own {
+                _ if !both_compare => Comparison::Unsupported,
                 Some(report) if volume.is_comparing_on(agent_id, report) => Comparison::Running,
                 Some(_) => Comparison::Idle,
                 None => Comparison::Unknown,
