@@ -8,7 +8,6 @@ use crate::model::{
     AgentId, App, AppId, Demand, Goal, Ineligibility, Instance, InstanceId, PortRange, ProjectSpec,
     Reservation, State, TaskPlacement, VolumeConflict,
 };
-use crate::volumes::Evacuation;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of instances considered, so that a mistyped count of millions cannot keep the
@@ -60,11 +59,11 @@ pub fn forecast_pending(state: &State, offers: Vec<Offer>, app: &App) -> Forecas
     simulate(state, offers, app, (retained, stopping), desired, ineligible)
 }
 
-/// Returns whether an app mounts a named volume that stays on a drained node.
+/// Returns whether an app mounts a named volume that is on a drained node, and is not moving.
 fn has_stranded_volume(state: &State, app: &App) -> bool {
-    app.named_mounts().filter_map(|mount| state.volume_named(mount.name)).any(|(id, volume)| {
+    app.named_mounts().filter_map(|mount| state.volume_named(mount.name)).any(|(_, volume)| {
         volume.node.as_ref().is_some_and(|node| state.is_draining(node))
-            && !Evacuation::of(state, id).is_some_and(Evacuation::is_leaving)
+            && volume.moving_to().is_none()
     })
 }
 
