@@ -188,7 +188,7 @@ fn a_replacement_prefers_a_backup_to_a_replica_that_missed_it() {
 pub fn while_off(cluster: &mut Cluster, host: usize, script: &str) {
     cluster.lab.power_off(host);
     let node = cluster.lab.node(host);
-    sh(node.root(), &format!("set -- {}; {script}", node.data_dir().display()));
+    sh(node.root(), &format!("set -- {}; {script} && sync -f $1", node.data_dir().display()));
     cluster.lab.power_on(host);
 }
 

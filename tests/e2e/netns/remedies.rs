@@ -27,7 +27,7 @@ const WITH_VOLUME: Step = App(
     r#""container": {"type": "MESOS", "volumes": [{"containerPath": "data", "mode": "RW", "persistent": {"size": 5}}]}"#,
 );
 const SMALL_DISK: Step = Stopped(
-    "cp -a data old; mount -t tmpfs -o size=700m,nr_inodes=3000,mode=755 none data; cp -a old/. data",
+    "cp -a data/ old; mount -t tmpfs -o size=700m,nr_inodes=3000,mode=755 none data; cp -a old/. data",
 );
 const SMALL_RUN_DIRECTORY: Step =
     Stopped("mount -t tmpfs -o size=40m,nr_inodes=1000,mode=755 none run");

@@ -78,12 +78,15 @@ fn catch_up_by_snapshot(cluster: &mut Cluster, stopped: usize) {
     let of_others = |cluster: &Cluster| -> Vec<_> {
         others.iter().map(|host| snapshots(cluster, *host)).collect()
     };
-    let before = of_others(cluster);
     let body = json!({"value": "x".repeat(60_000)}).to_string();
-    // The log is purged up to the older of two snapshots.
-    while !of_others(cluster).iter().zip(&before).all(|(now, old)| (now - old).len() == 2) {
-        for secret in 0..40 {
-            cluster.write(&others, "PUT", &format!("/v1/bramble/secrets/{secret}"), &body);
+    // The log is purged up to the older of two snapshots, but only once the request to the stopped master that
+    // is in flight has failed. A third snapshot leaves time for that.
+    for new in [2, 1] {
+        let before = of_others(cluster);
+        while !of_others(cluster).iter().zip(&before).all(|(now, old)| (now - old).len() >= new) {
+            for secret in 0..40 {
+                cluster.write(&others, "PUT", &format!("/v1/bramble/secrets/{secret}"), &body);
+            }
         }
     }
     cluster.lab.start([stopped]);

@@ -1,6 +1,22 @@
 // mesos-framework runs three tasks with a port each, and then tears itself down.
 'use strict';
+const { IncomingMessage } = require('http');
 const { Scheduler, Mesos } = require('mesos-framework');
+
+// The library expects one RecordIO record per `data` event, but Node.js 26 joins the HTTP chunks that arrive together.
+const { emit } = IncomingMessage.prototype;
+let pending = '';
+IncomingMessage.prototype.emit = function (name, ...values) {
+  if (name !== 'data' || !this.headers['mesos-stream-id']) return emit.call(this, name, ...values);
+  pending += values[0];
+  for (let header; (header = /^(\d+)\n/.exec(pending)); ) {
+    const end = header[0].length + Number(header[1]);
+    if (pending.length < end) break;
+    emit.call(this, name, pending.slice(0, end));
+    pending = pending.slice(end);
+  }
+  return true;
+};
 
 const { CommandInfo } = Mesos.getMesos();
 const scheduler = new Scheduler({

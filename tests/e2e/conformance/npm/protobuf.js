@@ -3,7 +3,8 @@
 'use strict';
 const assert = require('assert');
 const http = require('http');
-const protobuf = require('protobufjs');
+// Other packages need another major version, with another API.
+const protobuf = require('module').createRequire(require.resolve('mesos-framework'))('protobufjs');
 
 const { Call, Event } = protobuf
   .loadProtoFile(require.resolve('mesos-framework/proto/0.28.2/scheduler.proto'))

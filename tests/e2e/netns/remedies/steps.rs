@@ -83,6 +83,8 @@ pub fn run(steps: &[Step]) {
         master.root(),
         "mkdir -p sys/class/thermal/zone0 sys/devices/platform/soc/soc:firmware sys/block/mmcblk0/device",
     );
+    // The data directory is on a disk of its own.
+    std::os::unix::fs::symlink(master.data_dir(), master.root().join("data")).unwrap();
     master.set_env("BRAMBLE_SYSFS", &master.root().join("sys").display().to_string());
     cluster.start_all();
     let (mut alert, mut remedy, mut server) = (None, String::new(), None);
