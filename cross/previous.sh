@@ -1,10 +1,8 @@
 #!/usr/bin/env bash
-# Build debug binaries of the releases in releases.txt, once, and link them into target/releases.
-# They never change, so all checkouts share them in the user's cache directory.
+# Build a debug binary of the previous release (releases.txt), once, and link it to target/releases/previous.
+# It never changes, so all checkouts share it in the user's cache directory.
 #
-#   cross/previous.sh [NAME...]     default: all
-#
-# A source archive or a shallow clone lacks these commits, and the tests that need them are then skipped.
+# A source archive or a shallow clone lacks that commit, and the tests that need it are then skipped.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export PATH="$HOME/.cargo/bin:$PATH"
@@ -42,13 +40,8 @@ build() {
 
 exec 9> "$cache/lock"
 flock 9
-mapfile -t names < <(awk '!/^#/ { print $1 }' cross/releases.txt)
-[[ $# -eq 0 ]] || names=("$@")
-for name in "${names[@]}"; do
-    commit=$(sed -n "s/^$name //p" cross/releases.txt)
-    [[ -n $commit ]] || { echo "cross/releases.txt has no release '$name'" >&2 && exit 2; }
-    if [[ ! -x $cache/bramble-$commit ]] && git cat-file -e "$commit^{commit}" 2>/dev/null; then
-        build "$commit"
-    fi
-    ln -sf "$cache/bramble-$commit" "$releases/$name"
-done
+commit=$(sed -n 's/^previous //p' cross/releases.txt)
+if [[ ! -x $cache/bramble-$commit ]] && git cat-file -e "$commit^{commit}" 2>/dev/null; then
+    build "$commit"
+fi
+ln -sf "$cache/bramble-$commit" "$releases/previous"

@@ -28,22 +28,22 @@ stage() {
     awk -v name="$name" '{ printf "%7.1f s %7.1f s  %s\n", $1, $2 + $3, name }' "$logs/time" >> "$logs/stages"
 }
 
-# prepare PURPOSE RELEASE CLIENT...: an empty RELEASE means all.
+# prepare PURPOSE CLIENT...
 prepare() {
     local client releases
-    cross/previous.sh ${2:+"$2"} &
+    cross/previous.sh &
     releases=$!
     cross/prerequisites.sh "$1"
     # Install the clients before anything runs as root, so that the current user owns them. A client that
     # cannot be installed makes its tests skip.
-    for client in "${@:3}"; do
+    for client in "${@:2}"; do
         tests/e2e/conformance/install.sh "$client" "$target/conformance" || true
     done
     wait "$releases"
 }
 
 prepare_full_tier() {
-    prepare test-full "" python dcos shpkpr chronos etcd openapi page npm compose mesos docker-py docker-cli traefik seaweedfs restic ntfy
+    prepare test-full python dcos shpkpr chronos etcd openapi page npm compose mesos docker-py docker-cli traefik seaweedfs restic ntfy
     tests/bench/install-docker.sh target/conformance/docker || true
 }
 
@@ -55,8 +55,8 @@ stage packages cross/prerequisites.sh test
 stage "build of the binaries" build --bins --test e2e
 stage "build of the unit tests" build --tests
 [[ $tier != soak ]] || stage "packages of the soak test" cross/prerequisites.sh test-full
-[[ $tier != ci ]] || stage "clients and the previous release" prepare test-ci previous python chronos openapi page
-[[ $tier != full && $tier != extra ]] || stage "third-party software and earlier releases" prepare_full_tier
+[[ $tier != ci ]] || stage "clients and the previous release" prepare test-ci python chronos openapi page
+[[ $tier != full && $tier != extra ]] || stage "third-party software and the previous release" prepare_full_tier
 
 # On a full disk, tests would only time out.
 free_mib=$(df --output=avail -m "${TMPDIR:-/tmp}" | tail -1)

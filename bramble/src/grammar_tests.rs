@@ -1,10 +1,13 @@
-//! Checks the grammar of the command line, the spellings of earlier releases, and every command that the project mentions.
+//! Checks the grammar of the command line, and every command that the project mentions.
 
 use crate::root;
-use bramble_client::grammar::spellings::{nouns, to_current};
+use bramble_client::commands::Kind;
+use bramble_client::grammar::spellings::to_current;
 use bramble_client::help;
-use clap::Command;
+use bramble_core::remedy::Operation;
 use clap::error::{ContextKind, ErrorKind};
+use clap::{Command, ValueEnum};
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -20,12 +23,13 @@ const WITHOUT: [&str; 7] = [
     "backup rm",
 ];
 
-fn current(root: &Command, words: &[&str], has_terminal: bool) -> Vec<String> {
+fn nouns() -> impl Iterator<Item = String> {
+    Kind::value_variants().iter().map(|kind| kind.noun()).chain(["backup".into()])
+}
+
+fn current(words: &[&str]) -> Vec<String> {
     let arguments = ["bramble"].iter().chain(words).map(OsString::from).collect();
-    to_current(root, arguments, has_terminal)
-        .into_iter()
-        .map(|word| word.into_string().unwrap())
-        .collect()
+    to_current(arguments).into_iter().map(|word| word.into_string().unwrap()).collect()
 }
 
 fn walk(command: &Command, check: &impl Fn(&Command)) {
@@ -36,7 +40,7 @@ fn walk(command: &Command, check: &impl Fn(&Command)) {
 #[test]
 fn the_commands_follow_the_grammar() {
     let root = root();
-    for (noun, _) in nouns() {
+    for noun in nouns() {
         let command = root.find_subcommand(&noun).expect(&noun);
         for verb in ["ls", "inspect", "create", "rm"] {
             let is_expected = !WITHOUT.contains(&format!("{noun} {verb}").as_str());
@@ -48,7 +52,7 @@ fn the_commands_follow_the_grammar() {
         let is_tool =
             ["compose", "os", "kv", "cluster", "token", "key", "grant", "notification", "registry"]
                 .contains(&name);
-        assert!(is_tool || nouns().any(|(noun, _)| noun == name), "add {name} to the nouns");
+        assert!(is_tool || nouns().any(|noun| noun == name), "add {name} to the nouns");
     }
     walk(&root, &|command| {
         let name = command.get_name();
@@ -78,48 +82,14 @@ fn the_help_fits_one_screen() {
 }
 
 #[test]
-fn every_released_command_and_flag_exists() {
-    let mut root = root();
-    root.build();
-    for line in include_str!("fixtures/commands-0.3.txt").lines() {
-        let words = current(&root, &Vec::from_iter(line.split(' ')), false);
-        let (flags, path): (Vec<_>, Vec<_>) =
-            words[1..].iter().partition(|word| word.starts_with('-'));
-        let command =
-            path.iter().fold(&root, |command, word| command.find_subcommand(word).expect(line));
-        for flag in flags {
-            let is_flag = |arg: &clap::Arg| match flag.strip_prefix("--") {
-                Some(long) => arg.get_long() == Some(long),
-                None => arg.get_short() == flag.chars().nth(1),
-            };
-            assert!(command.get_arguments().any(is_flag), "{line}: {flag}");
-        }
-    }
-}
-
-#[test]
-fn other_spellings_are_translated() {
-    let root = root();
-    for (typed, has_terminal, expected) in [
-        ("--url apps apps --json", true, "--url apps app ls --json"),
-        ("agents --run-dir=x set pi a=b", true, "node --run-dir=x set pi a=b"),
-        ("jobs -a", true, "job ls -a"),
-        ("images rm x", true, "image rm x"),
-        ("help drain", true, "help node drain"),
-        ("logs drain", true, "logs drain"),
-        ("backup home", true, "backup create home"),
-        ("backup --all ls", true, "backup create --all ls"),
-        ("backup ls", true, "backup ls"),
-        ("backup ls", false, "backup ls"),
-        ("backup ls --unencrypted", false, "backup create ls --unencrypted"),
-        ("backup create --unencrypted", false, "backup create create --unencrypted"),
-        ("backup create x --unencrypted", false, "backup create x --unencrypted"),
-        ("backup schedule --passphrase-file f", true, "backup schedule --passphrase-file f"),
+fn dockers_spellings_are_translated() {
+    for (typed, expected) in [
+        ("--url images images --json", "--url images image ls --json"),
+        ("--run-dir=x rmi a", "--run-dir=x image rm a"),
+        ("help load", "help image load"),
+        ("logs load", "logs load"),
     ] {
-        assert_eq!(
-            current(&root, &Vec::from_iter(typed.split(' ')), has_terminal)[1..].join(" "),
-            expected
-        );
+        assert_eq!(current(&Vec::from_iter(typed.split(' ')))[1..].join(" "), expected);
     }
 }
 
@@ -166,9 +136,8 @@ fn unquoted_mentions<'a>(root: &Command, code: &'a str) -> Vec<&'a str> {
     let rests = lines.flat_map(|line| starts.iter().flat_map(|start| line.split(start).skip(1)));
     let texts = rests.filter_map(|rest| rest.split(['"', ',', ':', '\\', '`']).next());
     // The word also begins sentences about the product.
-    let is_command = |text: &&str| {
-        root.find_subcommand(&current(root, &Vec::from_iter(text.split(' ')), true)[1]).is_some()
-    };
+    let is_command =
+        |text: &&str| root.find_subcommand(&current(&Vec::from_iter(text.split(' ')))[1]).is_some();
     // This is the subject of the CA's certificate.
     texts.filter(is_command).filter(|text| *text != "cluster authority").collect()
 }
@@ -178,9 +147,7 @@ fn is_placeholder(text: &str) -> bool {
 }
 
 /// A mention may omit required arguments and use placeholders, but all that it names must exist.
-fn check_mention(root: &mut Command, line: &str, allows_old_spelling: bool) -> Result<(), String> {
-    // This placeholder stands for `DataItem::flag`, which is an option with its value.
-    let line = line.replace("restore {flag}", "restore --volume NAME ");
+fn check_mention(root: &mut Command, line: &str) -> Result<(), String> {
     let command =
         line.split(['|', ';', '&', '<', '>', ')']).next().unwrap().replace(['[', ']'], "");
     let command = command.trim_end_matches('\\');
@@ -190,10 +157,7 @@ fn check_mention(root: &mut Command, line: &str, allows_old_spelling: bool) -> R
     }
     let words = shlex::split(command)
         .unwrap_or_else(|| command.split_whitespace().map(String::from).collect());
-    let arguments = current(root, &Vec::from_iter(words.iter().map(String::as_str)), true);
-    if arguments[1..] != words && !allows_old_spelling {
-        return Err(format!("write `{}`", arguments.join(" ")));
-    }
+    let arguments = current(&Vec::from_iter(words.iter().map(String::as_str)));
     let Err(error) = root.try_get_matches_from_mut(arguments) else { return Ok(()) };
     let culprit = match error.kind() {
         ErrorKind::DisplayHelp
@@ -216,21 +180,56 @@ fn check_mention(root: &mut Command, line: &str, allows_old_spelling: bool) -> R
     if is_excused { Ok(()) } else { Err(error.to_string().lines().next().unwrap().into()) }
 }
 
+/// Returns an operation of each kind. With `is_full`, it has all optional arguments.
+fn operations(is_full: bool) -> Vec<Operation> {
+    let schema = schemars::schema_for!(Operation).to_value();
+    let argument = |name: &str, schema: &Value| match (name, schema["type"].as_str()) {
+        ("kind", _) => schema["const"].clone(),
+        ("item", _) => json!(if is_full { "pi-1:/srv/my photos" } else { "db" }),
+        ("options", _) => json!({"failover_after": "30s"}),
+        ("values", _) => json!({"api-port": is_full.then_some("8081")}),
+        ("grants", _) => json!(["path:/srv/my photos"]),
+        (_, Some("boolean")) => json!(is_full),
+        (_, Some("integer")) => json!(1),
+        (_, None) if !is_full => Value::Null,
+        ("since", _) => json!("30d"),
+        ("snapshot", _) => json!("1.42"),
+        _ => json!("name"),
+    };
+    let kinds = schema["oneOf"].as_array().unwrap().iter().map(|kind| {
+        let fields = kind["properties"].as_object().unwrap().iter();
+        let operation =
+            fields.map(|(name, schema)| (name.clone(), argument(name, schema))).collect();
+        serde_json::from_value(Value::Object(operation)).unwrap()
+    });
+    kinds.collect()
+}
+
+#[test]
+fn every_operation_is_a_complete_command() {
+    let operations = [operations(false), operations(true)].concat();
+    assert!(operations.len() > 100);
+    let problems = operations.iter().filter_map(|operation| {
+        let words =
+            shlex::split(&operation.to_string().replace("SIZE", "2G").replace("NUMBER", "2"))
+                .unwrap();
+        Some(format!("{operation}: {}", root().try_get_matches_from(words).err()?))
+    });
+    assert_eq!(Vec::from_iter(problems), [""; 0]);
+}
+
 #[test]
 fn every_mentioned_command_parses() {
     let mut root = root();
     for wrong in ["node lst", "ps --every", "drain pi-1", "stop web --timeout soon", "status NAME"]
     {
-        assert!(check_mention(&mut root, wrong, false).is_err(), "{wrong}");
+        assert!(check_mention(&mut root, wrong).is_err(), "{wrong}");
     }
     let mut files = Vec::new();
     collect(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut files);
     let mut problems = Vec::new();
     let mut count = 0;
     for file in files {
-        // These describe earlier releases.
-        let allows_old_spelling =
-            file.ends_with("upgrade-notes.md") || file.ends_with("spellings.rs");
         let text = std::fs::read_to_string(&file).unwrap_or_default();
         let mut lines = mentions(&text);
         if file.extension().is_some_and(|extension| extension == "rs") {
@@ -238,7 +237,7 @@ fn every_mentioned_command_parses() {
         }
         for line in lines {
             count += 1;
-            let problem = check_mention(&mut root, &line, allows_old_spelling).err();
+            let problem = check_mention(&mut root, &line).err();
             problems
                 .extend(problem.map(|problem| format!("{}: {line}: {problem}", file.display())));
         }

@@ -78,9 +78,7 @@ fn the_cli_reference_is_current() {
             }),
         );
     }
-    page += "\n## Other spellings\n\nA noun can be plural. By itself, the plural runs `ls`, and `backups` runs `backup status`. \
-        `list` and `remove` stand for `ls`\nand `rm`. `backup PATH` runs `backup create PATH`, unless PATH is a verb of `backup`. \
-        Without a terminal, `--unencrypted` or\n`--passphrase-file` makes it a path even then.\n\n| Spelling | Runs |\n|---|---|\n";
+    page += "\n## Other spellings\n\n`list` and `remove` stand for `ls` and `rm`. Docker's short forms also work:\n\n| Spelling | Runs |\n|---|---|\n";
     page.extend(SPELLINGS.iter().map(|(other, current)| format!("| `{other}` | `{current}` |\n")));
     bramble_golden::check_generated("docs/reference/cli.md", &page);
 }

@@ -54,14 +54,6 @@ fn escape_except(text: &str, allowed: &[char]) -> String {
     out
 }
 
-/// Says what a command did. A pipe gets the `terse` line that scripts expect.
-///
-/// # Errors
-/// As [`print`].
-pub fn report(sentence: &str, terse: &str) -> Result<()> {
-    print(&format!("{}\n", if stdout().is_terminal() { sentence } else { terse }))
-}
-
 /// Prints an API response as JSON.
 ///
 /// # Errors

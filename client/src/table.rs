@@ -2,7 +2,6 @@
 
 use crate::output::{escape_line, write};
 use anyhow::Result;
-use bramble_core::units::format_size;
 use std::io::{IsTerminal, stdout};
 
 pub use bramble_core::units::format_age as age;
@@ -29,10 +28,14 @@ impl Table {
         self
     }
 
+    pub fn fits(&self, width: usize) -> bool {
+        self.render().lines().all(|line| line.chars().count() <= width)
+    }
+
     /// Removes the named columns, in this order, for as long as a line is wider than `width`.
     pub fn fit(&mut self, width: usize, optional: &[&str]) {
         for name in optional {
-            if self.render().lines().all(|line| line.chars().count() <= width) {
+            if self.fits(width) {
                 return;
             }
             let Some(column) = self.rows[0].iter().position(|header| header == name) else {
@@ -110,25 +113,6 @@ fn natural_key(text: &str) -> Vec<u8> {
         .collect()
 }
 
-/// Formats a size as the web UI does. Scripts rely on one word with a decimal unit, such as `1.2MB`, so a pipe gets that.
-pub fn size(bytes: u64) -> String {
-    if stdout().is_terminal() { format_size(bytes) } else { piped_size(bytes) }
-}
-
-fn piped_size(bytes: u64) -> String {
-    const UNITS: [&str; 4] = ["kB", "MB", "GB", "TB"];
-    if bytes < 1_000 {
-        return format!("{bytes}B");
-    }
-    let mut value = bytes as f64 / 1_000.0;
-    let mut unit = 0;
-    while value >= 999.95 && unit + 1 < UNITS.len() {
-        value /= 1_000.0;
-        unit += 1;
-    }
-    format!("{value:.1}{}", UNITS[unit])
-}
-
 pub fn short_digest(digest: Option<&String>) -> String {
     digest.map_or("-".into(), |digest| {
         digest.trim_start_matches("sha256:").chars().take(12).collect()
@@ -164,11 +148,6 @@ mod tests {
             [(0, "0s"), (119, "119s"), (120, "2m"), (7_200, "2h"), (172_800, "2d")]
         {
             assert_eq!(age(seconds), text);
-        }
-        for (bytes, text) in
-            [(5, "5B"), (1_234, "1.2kB"), (999_960, "1.0MB"), (16_000_000, "16.0MB")]
-        {
-            assert_eq!(piped_size(bytes), text);
         }
     }
 }

@@ -27,7 +27,7 @@ def run(work):
         pi = pool.submit(update_pi_3, cards["pi"])
         smoke_test(lan, cards["arm64-uefi"], UEFI_MACHINE)
         smoke_test(lan, cards["pi5"], [*arm64(512, "cortex-a76"), *pi_5_kernel(cards["pi5"])])
-        image.update_previous_release(lan, "arm64-uefi", UEFI_MACHINE)
+        image.update_previous_release(lan, "arm64-uefi", UEFI_MACHINE, release.bramble())
         pi.result()
     restart_pi_3_without_card(cards["pi"])
 
@@ -36,7 +36,7 @@ def smoke_test(lan, disk, qemu):
     node = Node(lan, disk, qemu).power_on()
     client = workload.Client(release.bramble(), "--url", f"http://{node.address}:8080")
     workload.smoke_test(node, client)
-    assert client.json("agents")[0]["hardware"]["pageSize"] == 4096
+    assert client.json("node", "resources")[0]["hardware"]["pageSize"] == 4096
     replication.check_rollback(client)
     if disk.stem == "pi5":
         wifi.check(node, client)

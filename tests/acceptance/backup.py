@@ -88,7 +88,7 @@ def run(work: pathlib.Path) -> None:
     # Users get this image from a registry.
     client("load", restic)
     client("restore", "--all", *access, "--yes", seconds=SECONDS_MAX)
-    assert client.json("backups")["paused"]
+    assert client.json("backup", "status")["paused"]
     check_data(client, node, committed)
 
     for group in ("shop", "notes"):
@@ -111,14 +111,14 @@ def prepare_restic(work: pathlib.Path, image: str) -> tuple[pathlib.Path, tuple[
 
 def back_up_on_schedule(client: workload.Client, access: tuple[object, ...]) -> dict[str, int]:
     """Returns the last row of each database from before the backup."""
-    client("backups", "schedule", *access, "--pause", seconds=SECONDS_MAX)
-    first = client.json("backups")["lastSuccess"]
+    client("backup", "schedule", *access, "--pause", seconds=SECONDS_MAX)
+    first = client.json("backup", "status")["lastSuccess"]
     step("the first backup is in S3")
 
     committed = {name: last_commit(client, name) for name in COUNTS}
     due = datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=5)
-    client("backups", "schedule", "--cron", f"R/{due:%Y-%m-%dT%H:%M:%SZ}/P1D")
-    status = until("the scheduled backup", lambda: client.json("backups"),
+    client("backup", "schedule", "--cron", f"R/{due:%Y-%m-%dT%H:%M:%SZ}/P1D")
+    status = until("the scheduled backup", lambda: client.json("backup", "status"),
                    lambda seen: seen and (seen["lastSuccess"] != first or seen["lastError"]), SECONDS_MAX)
     assert not status["lastError"], status
     return committed
@@ -168,7 +168,7 @@ def log_in(nodes: list[Node]) -> workload.Client:
     client = workload.Client(release.bramble())
     client("login", f"https://{nodes[0].address}:8080", "--user", workload.USER, "--fingerprint", fingerprint,
            stdin=workload.PASSWORD)
-    until("the agents", lambda: client.json("agents") or [],
+    until("the agents", lambda: client.json("node", "resources") or [],
           lambda agents: sum(agent["connected"] for agent in agents) == len(nodes))
     step("the user has logged in")
     return client

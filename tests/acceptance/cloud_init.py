@@ -81,7 +81,7 @@ def run(work: pathlib.Path) -> None:
 
 def deploy_project(lan: network.Lan, client: workload.Client, hosts: dict[str, str], keys: str = "") -> None:
     """Deploys a service with additional `keys` on each of `hosts`, which maps names to architectures."""
-    until("two nodes", lambda: client.json("agents") or [], lambda agents: len(agents) == 2, SECONDS_MAX)
+    until("two nodes", lambda: client.json("node", "resources") or [], lambda agents: len(agents) == 2, SECONDS_MAX)
     step("the second host has joined")
     project, text = lan.work / "compose.yaml", "services:\n"
     for name, architecture in hosts.items():
@@ -175,7 +175,7 @@ def open_firewall(host: Node, client: workload.Client) -> None:
     # The agent's alerts about its bridge can appear before the gateway's.
     report = until("the alerts about the networks", lambda: client.attempt("doctor").stdout,
                    lambda it: all(f"ufw {rule} in on bramble-+" in it for rule in ("allow", "route allow")))
-    for command in set(re.findall(r"Run on that node: (.*)", report)):
+    for command in set(re.findall(r"run on that node: (.*)", report)):
         host.ssh(command)
     step("ufw is enabled, with the rules that doctor has named")
 

@@ -1,6 +1,7 @@
 """The node image journey: three flashed nodes, from the first boot through a power cut and an update."""
 
 import contextlib
+import pathlib
 import re
 import subprocess
 import time
@@ -30,7 +31,7 @@ def run(work):
     lan = Lan(work)
     timing.measure(lan)
     lan.start_registry()
-    update_previous_release(lan, "x86", x86(256))
+    update_previous_release(lan, "x86", x86(256), release.previous("bramble"))
 
     lan.ntp_enabled = False
     nodes, usb = boot_cluster(lan)
@@ -79,12 +80,12 @@ def run(work):
         node.cut_power()
 
 
-def update_previous_release(lan: Lan, board: str, qemu: list[str]) -> None:
-    """A card that was flashed with the previous release takes the released update file."""
+def update_previous_release(lan: Lan, board: str, qemu: list[str], cli: pathlib.Path) -> None:
+    """A card that was flashed with the previous release takes the released update file from either release's CLI."""
     disk = flash(lan, release.bramble_image(), release.previous(f"{board}.img"), "old", "--open-api")
     node = Node(lan, disk, qemu).power_on()
     node.wait_for_open_api()
-    client = workload.Client(release.bramble(), "--url", node.vm.url)
+    client = workload.Client(cli, "--url", node.vm.url)
     volume = {"containerPath": "data", "mode": "RW", "persistent": {"size": 10}}
     command = f"echo {workload.NOTE} >> data/note; sync; cat data/note; exec sleep 10000"
     client.deploy({"id": "/kept", "cmd": command, "cpus": 0.1, "mem": 16,
@@ -135,9 +136,9 @@ def log_in(node):
 
 def wait_for_cluster(client):
     def count():
-        masters, agents = client.json("masters"), client.json("agents")
+        masters, agents = client.json("node", "masters"), client.json("node", "resources")
         if masters is None or agents is None:
-            return client.attempt("masters").stderr
+            return client.attempt("node", "masters").stderr
         return sum(m["standing"] == "voter" for m in masters), sum(a["connected"] for a in agents)
     until("three voters and two agents", count, lambda counts: counts == (3, 2))
 

@@ -61,7 +61,7 @@ def run(work: pathlib.Path) -> None:
 def check_unprivileged(host: Node) -> None:
     node = Container(host)
     node.deploy_hello()
-    for command in ("nodes", "doctor", "check-kernel", "why hello"):
+    for command in ("node ls", "doctor", "check-kernel", "why hello"):
         node.wait_for(f"bramble {command}", "CAP_SYS_ADMIN")
     step("with Docker's defaults, every command names the missing capability")
     for user in ("root", "nobody"):

@@ -46,7 +46,7 @@ def run(work: pathlib.Path) -> None:
 
     lan.serve_registry()
     nodes.append(boot(lan, "n4"))
-    until("the new node", lambda: client.json("agents") or [],
+    until("the new node", lambda: client.json("node", "resources") or [],
           lambda agents: sum(agent["connected"] for agent in agents) == len(nodes))
     client("node", "replace", VICTIM, "n4", "--yes", seconds=backup.SECONDS_MAX)
     backup.check_data(client, nodes[2], committed)

@@ -37,7 +37,7 @@ def run(work):
     url = f"http://{nodes['n1'].address}:8080"
     client = workload.Client(release.bramble(), "--url", url)
     with host_node(lan, nodes["n1"].address):
-        until("three agents", lambda: client.json("agents") or [],
+        until("three agents", lambda: client.json("node", "resources") or [],
               lambda agents: sum(agent["connected"] for agent in agents) == len(DEVICES))
         step("two node images and a node on this host form a cluster")
         client.store_registry_login()

@@ -90,7 +90,7 @@ def login_command(host, name):
 
 
 def log_in(host):
-    host.ssh(f"bramble user add {workload.USER} admin", stdin=workload.PASSWORD)
+    host.ssh(f"bramble user create {workload.USER} admin", stdin=workload.PASSWORD)
     client = workload.Client(release.bramble())
     client(*login_command(host, "debian.local"), stdin=workload.PASSWORD)
     return client
@@ -110,7 +110,7 @@ def check_workload(host, client, firewall):
         by_address = f"wget -qO- {network.SERVERS}:8000/whoami"
         until("an outbound connection", lambda: client.inside("web", by_address))
         report = until("an alert", lambda: client.attempt("doctor").stdout, lambda text: "firewall" in text)
-        (command,) = re.findall(r"Run on that node: (.*)", report)
+        (command,) = re.findall(r"run on that node: (.*)", report)
         host.ssh(command)
         step(f"doctor has named the blocked traffic, and its fix is applied: {command}")
     workload.check_container_network(client, [host.address])
@@ -151,7 +151,7 @@ def replicate_to_node_image(host: Node, client: workload.Client) -> None:
     disk = flash(host.lan, release.bramble_image(), release.artifact("x86.img.xz"), "card", "--role", "agent",
                  "--token", host.ssh("bramble token").strip(), "--ca-cert", host.lan.ca)
     card = Node(host.lan, disk, x86(256)).power_on()
-    until("two agents", lambda: client.json("agents") or [],
+    until("two agents", lambda: client.json("node", "resources") or [],
           lambda agents: sum(agent["connected"] for agent in agents) > 1)
     replication.check_moves(client, "debian", "card")
     card.cut_power()
@@ -183,7 +183,7 @@ def resolve_in_debian_13(host):
     bramble = ["chroot", root, "env", "HOME=/root", "/root/bramble"]
     for name in ("debian.local", "debian.test"):
         execute(*bramble, *login_command(host, name), stdin=workload.PASSWORD)
-        assert "/web" in execute(*bramble, "apps")
+        assert "/web" in execute(*bramble, "app", "ls")
     done = attempt(*bramble, "--url", "http://nowhere.test:8080", "status")
     assert done.returncode == 3 and "cannot resolve nowhere.test" in done.stderr, done
     step("names resolve in a Debian 13 root with NSS modules")
@@ -242,7 +242,7 @@ def join_with_binary(host):
         subprocess.Popen([*master.command, "master", "--data-dir", work / "master"], stdout=log, stderr=log)
     token = until("a token", lambda: master.attempt("token").stdout.strip())
     host.ssh(f"{INSTALL} --binary --token {token} --join files.test:7443")
-    until("the new node", lambda: json.dumps(master.json("agents")), lambda text: '"debian"' in text)
+    until("the new node", lambda: json.dumps(master.json("node", "resources")), lambda text: '"debian"' in text)
     host.ssh(f"{INSTALL} && test ! -e /usr/bin/bramble")
     host.ssh("bramble uninstall --yes && ! ls /etc/systemd/system/bramble*")
     step("install.sh --binary --token has joined a cluster, and a second run keeps that method")

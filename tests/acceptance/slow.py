@@ -46,7 +46,7 @@ def run(work: pathlib.Path) -> None:
     client("rm", "leak", "--wait")
 
     assert survivors <= processes(node), "bramble, its gateway or an executor was restarted"
-    assert client.json("agents")[0]["hardware"]["pressure"]["memoryStallPercent"] is not None
+    assert client.json("node", "resources")[0]["hardware"]["pressure"]["memoryStallPercent"] is not None
     workload.check_doctor(client)
     node.cut_power()
 
@@ -63,7 +63,7 @@ def observed(node: Node, client: workload.Client, what: str) -> Iterator[None]:
     api, done = f"http://{node.address}:8080", threading.Event()
     probes = {
         "read": lambda: fetch(f"{api}/v2/apps/web") is not None,
-        "write": lambda: client.attempt("secret", "put", "probe", stdin=str(time.time())).returncode == 0,
+        "write": lambda: client.attempt("secret", "create", "probe", stdin=str(time.time())).returncode == 0,
         "app": lambda: fetch(f"http://{node.address}:{workload.SERVICE_PORT}/") is not None,
     }
 

@@ -74,7 +74,7 @@ def run(work: pathlib.Path) -> None:
                      "--keys", work, "--open-api")
         nodes[name] = Node(lan, disk, x86(256)).power_on()
     client = client_of(nodes["n1"])
-    until("three agents", lambda: client.json("agents") or [],
+    until("three agents", lambda: client.json("node", "resources") or [],
           lambda agents: sum(agent["connected"] for agent in agents) == len(nodes))
     client("load", containers.save(work / "shop.tar", IMAGE, files=program("sqlite3")))
     step("three nodes form a cluster")

@@ -38,7 +38,7 @@ def run(work: pathlib.Path) -> None:
     disk = flash(lan, release.bramble_image(), release.artifact("x86.img.xz"), "pi")
     node = Node(lan, disk, x86(512)).power_on()
     start_wine(work)
-    until("a user", lambda: node.try_ssh(f"bramble user add {client_steps.USER} admin",
+    until("a user", lambda: node.try_ssh(f"bramble user create {client_steps.USER} admin",
                                          stdin=client_steps.PASSWORD), lambda done: done.returncode == 0)
     fingerprint = until("the CA", lambda: node.try_ssh("bramble ca --fingerprint").stdout.strip())
 

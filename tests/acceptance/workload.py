@@ -59,7 +59,7 @@ class Client:
 
     def store_registry_login(self):
         login = {"username": lan.REGISTRY_USER, "password": lan.REGISTRY_PASSWORD}
-        self("secret", "put", "registry", stdin=json.dumps({"auths": {lan.REGISTRY: login}}))
+        self("secret", "create", "registry", stdin=json.dumps({"auths": {lan.REGISTRY: login}}))
 
     def deploy(self, definition, wait=True):
         done = self.attempt("deploy", "-", *(["--wait", "--timeout", "280"] if wait else []),

@@ -76,7 +76,7 @@ def timed(work: Callable[[], object]) -> float:
 
 def schedule(host: Host, root: str, repository: str) -> None:
     os.mkdir(repository)
-    bramble(host, "backups", "schedule", "--repository", repository, "--repository-node", host.name, "--live",
+    bramble(host, "backup", "schedule", "--repository", repository, "--repository-node", host.name, "--live",
             "--env-file", f"{root}/env", "--passphrase-file", f"{root}/passphrase",
             "--restic-image", "restic")
 
@@ -91,7 +91,7 @@ def restore(host: Host, root: str, *source: str) -> float:
 
 
 def back_up(host: Host, root: str, directory: str) -> float:
-    return timed(lambda: bramble(host, "backup", "--all", directory, "--live",
+    return timed(lambda: bramble(host, "backup", "create", "--all", directory, "--live",
                                  "--passphrase-file", f"{root}/passphrase"))
 
 
@@ -113,7 +113,7 @@ def times(host: Host, root: str, data: pathlib.Path, amount: str, rounds: int, r
             restore(host, root, f"{root}/round/directory"),
             restore(host, root),
         ))
-        bramble(host, "backups", "unschedule")
+        bramble(host, "backup", "unschedule")
         shutil.rmtree(f"{root}/round")
     shutil.rmtree(f"{root}/files")
     medians = [statistics.median(column) for column in zip(*results, strict=True)]

@@ -153,7 +153,7 @@ def restricted_vps(binary: str, root: str, rounds: int) -> tuple[str, str, str]:
         busybox_image(f"{root}/image.tar")
         bench.command("load", f"{root}/image.tar")
         pathlib.Path(root, "web.json").write_text(json.dumps(access.WEB))
-        bench.command("secret", "put", "a", f"{root}/web.json")
+        bench.command("secret", "create", "a", f"{root}/web.json")
         bench.command("deploy", f"{root}/web.json", "--wait")
         lab.start(vps, "--token", master.verb_output("token", "create", "--address", vps.address))
         lab.wait("the VPS", lambda: master.verb_output("node", "set", vps.name, "--publish", "1"))

@@ -152,5 +152,5 @@ def what_if(binary: str, root: str, rows: Rows) -> None:
         alone, idle = median_seconds(ask), median_seconds(write)
         rows.append((f"what-if for {NODES} nodes with {APPS} apps", f"{alone:.3f} s", "<= 0.5 s"))
         rows.append(("  a write meanwhile", write_during(ask), f"otherwise {idle * 1000:.1f} ms"))
-        beside_listing = write_during(lambda: leader.verb_output("nodes"))
+        beside_listing = write_during(lambda: leader.verb_output("node", "ls"))
         rows.append(("  a write while `nodes` runs instead", beside_listing, ""))

@@ -84,8 +84,8 @@ def under_docker(root: pathlib.Path, directory: pathlib.Path, rounds: int) -> st
 
 def move_backend(bench: Bench, rounds: int) -> None:
     for host in bench.lab.agents * rounds:
-        bench.command("drain", host.name, "--wait")
-        bench.command("undrain", host.name)
+        bench.command("node", "drain", host.name, "--wait")
+        bench.command("node", "undrain", host.name)
 
 
 def throughput(bench: Bench, compose: list[str], directory: pathlib.Path) -> None:

@@ -8,11 +8,11 @@ pub use diagnosis::not_root;
 
 use crate::config::LOG_BYTES_MAX;
 use crate::disk_bound;
-use crate::error_chain::chain;
 use crate::hardware::AlertSender;
 use crate::network::check_links;
 use crate::runtime::{Launch, LaunchImage, Runtime, RuntimeConfig, RuntimeError};
 use crate::sandboxes::work_root::{self, WORK_DIR};
+use bramble_core::error_chain::chain;
 use bramble_core::model::{
     AppId, Assignment, HostAlert, HostAlertKind, InstanceId, TaskCommand, TaskId, TaskSpec, Time,
 };

@@ -17,7 +17,6 @@ pub use docker_socket::DockerSockets;
 pub use kv::KvSockets;
 
 use crate::disk_bound;
-use crate::error_chain::chain;
 use crate::executor::mesos::Journal;
 use crate::fetch::Fetcher;
 use crate::gateway::Gateway;
@@ -34,6 +33,7 @@ use crate::runtime::{
 use crate::sandboxes::{LogError, LogReader, Sandboxes};
 use crate::secrets::{SecretStore, SecretsError};
 use crate::volumes::Volumes;
+use bramble_core::error_chain::chain;
 use bramble_core::model::Permission;
 use bramble_core::model::{
     Assignment, ExecutorUpdate, ExitReason, HealthCheck, PublishedPort, TaskId, TaskImage,

@@ -80,8 +80,7 @@ pub struct Gateway {
     occupied: watch::Sender<Vec<u16>>,
     /// Sequence number of the service table that the gateway currently routes by.
     applied_table: watch::Sender<u64>,
-    /// Whether the current leader numbers its tables. Older versions do not understand the
-    /// acknowledgement.
+    /// Whether the current leader has sent a table. It does not know the numbers of earlier leaders' tables.
     numbered: watch::Sender<bool>,
     alert: watch::Sender<Option<HostAlert>>,
     cluster_address_alert: watch::Sender<Option<HostAlert>>,
@@ -179,9 +178,8 @@ impl Gateway {
     /// Applies a service table update from the leader.
     pub fn update_services(&self, update: ServiceUpdate) {
         let received = &mut *self.received.lock();
-        self.numbered.send_replace(update.number != 0);
-        // Number 0 is reserved for the cached table, which is older than a running gateway's table.
-        let number = update.number.max(1);
+        self.numbered.send_replace(true);
+        let number = update.number;
         let Some(table) = received.assembler.push(&received.table, update) else { return };
         received.table = table.clone();
         let latest = NumberedTable { table, number };
@@ -622,23 +620,5 @@ mod tests {
             GatewayCache::new(directory, &key),
             overlay::identity(&key, 7444, "bramble0"),
         )
-    }
-
-    #[test]
-    fn tables_from_older_leaders_are_not_acknowledged() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let gateway = gateway_in(directory.path());
-        let (_, ack_required) = gateway.applied_table();
-        for (number, expected) in [(5, true), (0, false), (6, true)] {
-            gateway.update_services(ServiceUpdate { number, ..ServiceUpdate::default() });
-            assert_eq!(*ack_required.borrow(), expected, "{number}");
-            assert_ne!(
-                gateway.table.borrow().number,
-                0,
-                "number 0 is reserved for the cached table"
-            );
-        }
-        gateway.begin_session();
-        assert!(!*ack_required.borrow());
     }
 }

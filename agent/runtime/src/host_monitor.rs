@@ -74,7 +74,7 @@ impl HostMonitor {
             RuntimeError::Cgroup(CgroupError::MemoryInUse { limit_bytes, .. }) => {
                 format!("they use too much to be limited to {} MiB", limit_bytes / BYTES_PER_MIB)
             }
-            error => crate::error_chain::chain(&error),
+            error => bramble_core::error_chain::chain(&error),
         };
         Some(HostAlert { kind: HostAlertKind::MemoryUnprotected, detail, command: String::new() })
     }
@@ -131,7 +131,7 @@ impl HostMonitor {
                 let _also_logged = tokio::fs::write(self.run_dir.join(ALERTS_FILE), encoded).await;
             }
             for alert in alerts.iter().filter(|alert| !previous.contains(alert)) {
-                tracing::warn!(fix = alert.remedy(), "{}", alert.describe());
+                tracing::warn!(fix = alert.remedy().to_string(), "{}", alert.describe());
             }
         }
     }

@@ -14,7 +14,6 @@ pub mod config;
 pub mod container_check;
 mod disk_bound;
 pub mod driver;
-mod error_chain;
 pub mod executor;
 pub mod fetch;
 mod gateway;

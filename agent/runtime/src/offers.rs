@@ -104,7 +104,7 @@ impl Offers {
             own_ports: self.withheld.ports.clone(),
             occupied_ports: self.occupied_services.clone(),
             denied: self.withheld.access.as_ref().map(HostAccess::denied).unwrap_or_default(),
-            supports_jobs: true,
+            knows_jobs: true,
             kv: self.withheld.kv,
             api_port: self.withheld.api_port,
             tunnels: self.tunnels.clone(),

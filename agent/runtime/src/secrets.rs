@@ -6,6 +6,7 @@
 
 use crate::images::Login;
 use bramble_core::model::{Assignment, Sealed, SecretUse, TaskId, TaskSecret, TaskSpec};
+use bramble_core::remedy::Operation;
 use bramble_io::{SealError, SealingKey};
 use bramble_net::NodeKey;
 use bramble_protocol::executor::ExecutorSecrets;
@@ -20,7 +21,10 @@ const PURPOSE: &str = "secrets of an agent's tasks";
 
 #[derive(Debug, Error)]
 pub enum SecretsError {
-    #[error("secret '{0}' does not exist. Create it with `bramble secret create {0}`")]
+    #[error(
+        "secret '{0}' does not exist. Create it with `{create}`",
+        create = Operation::CreateSecret { secret: .0.clone(), file: None }
+    )]
     Missing(String),
     #[error(
         "secret '{secret}' cannot be used as environment variable {variable} because it \

@@ -12,7 +12,7 @@ mod logs;
 mod os;
 
 use crate::sandboxes::{LogError, LogReader};
-pub use os::{InitClient, runs_from_image, serve_masters};
+pub use os::{InitClient, is_image_unconfirmed, runs_from_image, serve_masters};
 
 use crate::images::{ImageError, Images, Login, Naming};
 use crate::reconciler::TaskStates;
@@ -287,7 +287,7 @@ async fn send_error(
 ) -> Result<(), StreamError> {
     let reply = match error {
         crate::runtime::RuntimeError::NoTask(_) => StreamReply::NotFound(error.to_string()),
-        error => StreamReply::Failed(crate::error_chain::chain(error)),
+        error => StreamReply::Failed(bramble_core::error_chain::chain(error)),
     };
     Ok(write_frame(send, &reply).await?)
 }

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, anyhow};
 use bramble_agent::container_check::check_host;
 use bramble_agent::runtime::device_filter;
 use bramble_client::output::{print, print_json};
-use bramble_core::model::{BlockedTasks, HostAlert};
+use bramble_core::model::BlockedTasks;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use serde_json::json;
@@ -53,7 +53,8 @@ pub fn run(config: &NodeConfig, as_json: bool) -> Result<u8> {
             break;
         }
     }
-    let mut remedies: Vec<String> = failures.iter().map(HostAlert::remedy).collect();
+    let mut remedies: Vec<String> =
+        failures.iter().map(|failure| failure.remedy().to_string()).collect();
     if failures.is_empty() {
         checks.extend(runtime()?.block_on(check_features())?);
         remedies.push(MODULES_REMEDY.into());

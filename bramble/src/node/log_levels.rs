@@ -23,22 +23,6 @@ use tracing_subscriber::{Registry, reload};
 /// part once.
 const LOG_DEFAULT: &str = "info,openraft=off,mdns_sd=error,quinn=warn";
 
-/// The names of loggers in 0.3, which still select the same code, and their current names.
-const RENAMED_LOGGERS: [(&str, &str); 3] = [
-    ("bramble_master::api", "bramble_master_api"),
-    ("bramble_host", "bramble_storage"),
-    ("bramble_portable", "bramble_io"),
-];
-
-fn with_current_names(targets: &Targets) -> Targets {
-    let renamed = targets.iter().flat_map(|(name, level)| {
-        RENAMED_LOGGERS.iter().filter_map(move |(old, new)| {
-            Some((format!("{new}{}", name.strip_prefix(old)?), level))
-        })
-    });
-    targets.clone().with_targets(renamed)
-}
-
 /// The current log levels, and the handle that applies changes to the subscriber.
 pub struct Levels {
     filter: reload::Handle<Targets, Registry>,
@@ -82,7 +66,7 @@ impl Levels {
         let directives = std::env::var("BRAMBLE_LOG").unwrap_or_else(|_| LOG_DEFAULT.into());
         let targets: Targets =
             directives.parse().with_context(|| format!("invalid BRAMBLE_LOG {directives:?}"))?;
-        let (filter, handle) = reload::Layer::new(with_current_names(&targets));
+        let (filter, handle) = reload::Layer::new(targets.clone());
         let lines = tracing_subscriber::fmt::layer()
             .fmt_fields(EscapedFields)
             .with_writer(LogWriter::spawn(std::io::stderr()).context("failed to start logging")?)
@@ -116,7 +100,7 @@ impl Levels {
         let targets = Targets::new().with_default(filter(inner.root)).with_targets(loggers);
         // Reloading fails only if the subscriber has been dropped, and then the change is
         // irrelevant.
-        let _ = self.filter.reload(with_current_names(&targets));
+        let _ = self.filter.reload(targets);
     }
 
     /// Starts a timer that reverts the temporary change to `logger`.
@@ -269,16 +253,5 @@ mod tests {
         assert_eq!(levels.set("more", LogLevel::Warn, None), Err(LogLevelsError::Full));
         levels.set("l1", LogLevel::Off, None).unwrap();
         levels.set("ROOT", LogLevel::Warn, None).unwrap();
-    }
-
-    #[test]
-    fn loggers_keep_their_released_names() {
-        for name in ["bramble_master", "bramble_master::api", "bramble_master::api::relay"] {
-            let targets = with_current_names(&format!("off,{name}=info").parse().unwrap());
-            assert!(
-                targets.would_enable("bramble_master_api::relay", &tracing::Level::INFO),
-                "{name}"
-            );
-        }
     }
 }

@@ -128,6 +128,8 @@ impl Master {
         let peers = Arc::new(Peers::new(local_id.clone(), config.links.clone(), callers.clone()));
         let mut log = ConsensusConfig::of_node(&config.data_dir, local_id.clone());
         log.bootstraps = config.keys.bootstrap.is_some();
+        // An unconfirmed image may still fall back to the old one, with the same data directory.
+        log.may_migrate = !bramble_agent::streams::is_image_unconfirmed(&config.data_dir).await;
         let (consensus, store) = Consensus::open(log, peers.clone()).await?;
         store.configure(config.settings.clone());
         peers.share_clock(store.clock());
@@ -439,11 +441,7 @@ impl Master {
 
     /// Returns the cluster's settings for a node, once this master has them.
     pub fn node_settings(&self, name: &str) -> Option<bramble_core::model::NodeSettings> {
-        self.store.read(|state| {
-            state
-                .supports(bramble_core::level::DOCKER_LIFECYCLE)
-                .then(|| state.settings.of_node(name))
-        })
+        self.store.read(|state| state.cluster.is_some().then(|| state.settings.of_node(name)))
     }
 
     /// Returns the state that tracks whether this cluster can still be abandoned for another one.

@@ -107,7 +107,7 @@ impl Client {
     }
 
     pub async fn backup_data(&self, options: &BackupOptions) -> Result<BackupFrames, ClientError> {
-        self.frames(op::StreamBackupData::new().partial(true), options).await
+        self.frames(op::StreamBackupData::new(), options).await
     }
 
     pub async fn use_repository(
@@ -118,19 +118,12 @@ impl Client {
         let operation = op::UseBackupRepository {
             image: overrides.image.clone(),
             memory_mib: overrides.memory_mib,
-            partial: true,
         };
         self.frames(operation, request).await
     }
 
-    /// Returns an empty list for masters of earlier versions.
     pub async fn data_items(&self) -> Result<DataItemList> {
-        match self.call(op::ListDataItems::new()).await {
-            Err(error) if error.status() == Some(http::StatusCode::NOT_FOUND) => {
-                Ok(DataItemList::default())
-            }
-            response => Ok(response?.parse()?),
-        }
+        self.call(op::ListDataItems::new()).await?.parse()
     }
 
     /// Gives the cluster access to a repository, unless it already backs up there.

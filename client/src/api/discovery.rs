@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for other clusters after the first node.
 const COLLECT_TIME: Duration = Duration::from_millis(1500);
-/// The API port of nodes that announce none, as before version 0.3.
+/// The API port of nodes that announce none.
 const DEFAULT_PORT: u16 = 8080;
 
 /// The announced nodes of one cluster.

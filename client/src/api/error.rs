@@ -1,6 +1,7 @@
 //! API client errors and their exit codes.
 
 use super::validation::describe;
+use bramble_core::remedy::Operation;
 use bramble_protocol::rest::error::{FieldError, NO_ROUTE};
 use http::StatusCode;
 use serde::Deserialize;
@@ -15,6 +16,9 @@ const EXIT_UNREACHABLE: u8 = 3;
 const EXIT_TIMED_OUT: u8 = 4;
 /// `--wait` stopped at a deployment that requires manual promotion.
 const EXIT_NEEDS_PROMOTION: u8 = 5;
+
+/// Only the commands that an upgrade needs work with the previous and the next release.
+pub(super) const OTHER_RELEASE: &str = "This command may need the CLI of the cluster's release: compare `bramble node ls` with `bramble version`";
 
 #[derive(Debug, Error)]
 pub enum ClientError {
@@ -42,12 +46,14 @@ pub enum ClientError {
     },
     #[error(
         "not logged in: {address} is not a node of a cluster that you are logged in to, or that \
-         cluster's CA was replaced. Run `bramble login https://{address}`"
+         cluster's CA was replaced. Run `{}`",
+        login_at(address)
     )]
     UnknownNode { address: String },
     #[error(
         "the CA of {address} has changed since you logged in. If the cluster's CA was \
-         replaced, log in again with `bramble login https://{address}`"
+         replaced, log in again with `{}`",
+        login_at(address)
     )]
     CaMismatch {
         address: String,
@@ -69,7 +75,7 @@ pub enum ClientError {
          NAME`"
     )]
     TokenRefused { target: String, variable: &'static str },
-    #[error("your session on {target} has expired. Log in again with `bramble login {target}`")]
+    #[error("your session on {target} has expired. Log in again with `{}`", Operation::Login { url: target.clone() })]
     SessionExpired { target: String },
     #[error("connection lost")]
     Http(#[source] hyper::Error),
@@ -114,9 +120,7 @@ impl ClientError {
             _ => {}
         }
         if message == NO_ROUTE {
-            message.push_str(
-                ". The node or the leader may be too old for this command: compare `bramble node ls` with `bramble version`, and upgrade the masters first",
-            );
+            message = format!("{message}. {OTHER_RELEASE}");
         }
         if message.is_empty() {
             message = status.to_string();
@@ -143,4 +147,8 @@ impl ClientError {
             _ => None,
         }
     }
+}
+
+pub(super) fn login_at(address: &str) -> Operation {
+    Operation::Login { url: format!("https://{address}") }
 }

@@ -1,7 +1,6 @@
 //! API client: HTTP/1.1 over the local Unix socket, or over TCP to any node.
 
 mod backup_api;
-pub mod compat;
 mod discovery;
 mod error;
 mod failover;
@@ -107,8 +106,8 @@ impl Target {
             None if secure => Err(ClientError::Url {
                 url: url.into(),
                 reason: format!(
-                    "not logged in. Run `bramble login https://{address}`, or set \
-                     {TOKEN_VARIABLE} and {FINGERPRINT_VARIABLE}"
+                    "not logged in. Run `{}`, or set {TOKEN_VARIABLE} and {FINGERPRINT_VARIABLE}",
+                    error::login_at(&address)
                 ),
             }),
             None => Ok(Target::Tcp(address)),

@@ -58,7 +58,7 @@ pub(super) async fn fetch(login: &Login, address: &str, authorization: &str) -> 
     let (masters, agents, slaves, settings) =
         tokio::time::timeout(REFRESH_TIMEOUT, all).await.ok()?;
     let (headers, masters) = masters?;
-    // Clusters of earlier versions have no settings.
+    // Not every user may read the settings.
     let settings = settings.map(|(_, json)| json).unwrap_or_default();
     let lists = Lists { masters, agents: agents?.1, slaves: slaves?.1, settings };
     lists.nodes(&headers, now())

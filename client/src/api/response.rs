@@ -1,8 +1,8 @@
 //! A successful API response, available both as the server's JSON and as a typed value.
 
-use super::error::ClientError;
+use super::error::{ClientError, OTHER_RELEASE};
 use crate::output::note;
-use anyhow::{Context, Result};
+use anyhow::{Result, anyhow};
 use http::HeaderMap;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -76,7 +76,9 @@ impl<T: DeserializeOwned> ApiResponse<T> {
     /// # Errors
     /// The body does not match `T`.
     pub fn parse(&self) -> Result<T> {
-        (self.decode)(&self.json).with_context(|| format!("failed to parse the {}", self.subject))
+        (self.decode)(&self.json).map_err(|error| {
+            anyhow!("failed to parse the {}: {error}. {OTHER_RELEASE}", self.subject)
+        })
     }
 }
 

@@ -10,7 +10,7 @@ use bramble_core::model::{ALTERNATIVE_API_PORT, DEFAULT_API_PORT};
 use bramble_protocol::operations::Route;
 use parking_lot::Mutex;
 use serde_json::Value;
-use std::io::{ErrorKind, IsTerminal, stderr};
+use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -49,7 +49,7 @@ impl Session {
             connection => connection?,
         };
         let expected = last_used.unwrap_or(&login.address);
-        if connection.address != expected && stderr().is_terminal() {
+        if connection.address != expected {
             note!("{expected} is unavailable; using {}", connection.address);
         }
         *self.current.lock() =

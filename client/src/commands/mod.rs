@@ -108,8 +108,7 @@ pub enum ClientCommand {
     Ps(workloads::ps::PsArgs),
     /// Print the logs of a task, app or project
     ///
-    /// An app's log spans its restarts, updates and nodes. In a pipe, and without --since, --until or --grep, it has
-    /// only the current tasks, and --tail applies to each of their streams.
+    /// An app's log spans its restarts, updates and nodes.
     #[command(
         after_help = "Examples:\n  bramble logs web -f\n  bramble logs web --stderr -n 100\n  bramble logs web --since 12h --grep error --timestamps"
     )]
@@ -203,7 +202,7 @@ pub enum ClientCommand {
     /// Print or rotate the join token, or create an agent token
     Token(cluster::members::TokenArgs),
     /// Rotate the cluster's keys
-    #[command(subcommand, alias = "keys")]
+    #[command(subcommand)]
     Key(cluster::keys::KeyCommand),
     /// Manage what the role deploy may use in a group
     #[command(subcommand)]

@@ -9,6 +9,7 @@ use crate::commands::stranded::{self, Stranded};
 use crate::output::{self, escape_line, print_json};
 use anyhow::{Result, bail};
 use bramble_core::model::{LABEL_LIFECYCLE, LABEL_ON_UNHEALTHY, LABEL_READY_WHEN, LABEL_RESTART};
+use bramble_core::remedy::Operation;
 use bramble_protocol::native::{DeploymentView, ObstacleView, RollbackView, RolloutView};
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
@@ -90,14 +91,11 @@ pub async fn report(
     if global.json {
         print_json(&response.json)?;
     } else if wait.wait {
-        output::report(&format!("{change}: done"), "done")?;
+        output::print(&format!("{change}: done\n"))?;
     } else if deployment.is_empty() {
-        output::report(change, "accepted")?;
+        output::print(&format!("{change}\n"))?;
     } else {
-        output::report(
-            &format!("{change} (deployment {deployment})"),
-            &format!("deployment {deployment}"),
-        )?;
+        output::print(&format!("{change} (deployment {deployment})\n"))?;
     }
     Ok(0)
 }
@@ -427,15 +425,15 @@ pub fn promotion_prompts(deployment: &DeploymentView) -> Vec<String> {
         let (new, old) = (&app.new, &app.old);
         Some(format!(
             "{}: {} awaiting promotion, {}/{} new and {}/{} old instances ready. Run \
-             `bramble deployment promote {}` to continue or `bramble deployment withdraw {}` to roll back",
+             `{}` to continue or `{}` to roll back",
             app.app,
             strategy(app)?,
             new.ready,
             new.wanted,
             old.ready,
             old.instances,
-            app.app.trim_matches('/'),
-            app.app.trim_matches('/'),
+            Operation::Promote { app: app.app.trim_matches('/').into() },
+            Operation::Withdraw { app: app.app.trim_matches('/').into() },
         ))
     };
     deployment.apps.iter().filter_map(line).collect()

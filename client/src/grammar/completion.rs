@@ -1,6 +1,6 @@
 //! Shell completion. The shell's script runs this program, which asks the cluster for names.
 
-use super::spellings::{SPELLINGS, nouns};
+use super::spellings::SPELLINGS;
 use crate::commands::{GlobalArgs, Kind};
 use crate::output;
 use crate::program::block_on;
@@ -74,10 +74,7 @@ fn assignments() -> Vec<CompletionCandidate> {
 
 /// Adds hidden copies of commands under their other spellings.
 fn with_other_spellings(root: Command) -> Command {
-    let words = SPELLINGS.iter().filter(|(other, _)| !other.contains(' '));
-    let words = words.map(|(other, current)| (other.to_string(), current.to_string()));
-    let plurals = nouns().map(|(noun, _)| (format!("{noun}s"), noun));
-    let copies = Vec::from_iter(words.chain(plurals).filter_map(|(other, current)| {
+    let copies = Vec::from_iter(SPELLINGS.iter().filter_map(|(other, current)| {
         let command =
             current.split(' ').try_fold(&root, |parent, word| parent.find_subcommand(word))?;
         Some(command.clone().name(other).alias(None).hide(true))

@@ -6,7 +6,6 @@ pub mod spellings;
 
 use crate::help;
 use clap::{ArgMatches, Command};
-use std::io::{IsTerminal, stdin};
 
 /// Gives all commands the same alternative names and short flags.
 pub fn with_conventions(command: Command) -> Command {
@@ -28,8 +27,7 @@ pub fn with_conventions(command: Command) -> Command {
 pub fn parse(root: fn() -> Command) -> ArgMatches {
     completion::serve(root);
     let root = root();
-    let arguments =
-        spellings::to_current(&root, std::env::args_os().collect(), stdin().is_terminal());
+    let arguments = spellings::to_current(std::env::args_os().collect());
     let root = root.mut_subcommands(|command| {
         if command.get_name() == "compose" { docker_compose::extend(command) } else { command }
     });

@@ -10,6 +10,7 @@ use crate::ports::Port;
 use bramble_core::model::{
     LABEL_BIND, LABEL_GLOBAL, LABEL_OMIT_ENV, LABEL_SERVICE, Label, LabelTopic, ReadyWhen,
 };
+use bramble_core::remedy::Operation;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -35,13 +36,6 @@ pub(crate) enum Volume {
     External { provider: String, name: String, read_only: bool, options: BTreeMap<String, String> },
     /// A mount whose translation depends on the cluster and on the other apps.
     Pending(Box<PendingMount>),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum EnvValue {
-    Text(String),
-    /// The value of the secret with this key.
-    Secret(String),
 }
 
 /// An entry of `portMappings`.
@@ -81,7 +75,7 @@ pub(crate) struct AppDraft {
     /// The entrypoint's arguments. Its executable is stored in `parameters`.
     pub entrypoint: Vec<String>,
     pub args: Vec<String>,
-    pub env: BTreeMap<String, EnvValue>,
+    pub env: BTreeMap<String, String>,
     /// Maps the app's secret keys to the names of the secrets in the cluster.
     pub secrets: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
@@ -101,14 +95,10 @@ pub(crate) struct AppDraft {
     /// The Docker volume names and local directories that the volumes replace, used to detect
     /// sharing between apps.
     pub shared: Vec<String>,
-    /// The location of a volume whose declaration the cluster does not support.
-    pub unsupported_volume: Option<String>,
     /// A port that this translation cannot keep at its address, and the reason.
     pub unbound_port: Option<(String, &'static str)>,
     /// Why the routes cannot be translated. It stops a deployment, but not commands such as `down`.
     pub route_error: Option<crate::TranslateError>,
-    /// Whether a port that is bound to an address needs a network in place of the bridge.
-    pub has_bound_port: bool,
     pub network_mode: NetworkMode,
     /// The networks from `--network` or `network_mode`, as written.
     pub named_networks: Vec<String>,
@@ -208,8 +198,7 @@ impl AppDraft {
         app.insert("container".into(), self.container());
         self.network(&mut app);
         self.sizes(&mut app);
-        let env = self.env.iter().map(|(name, setting)| (name.clone(), setting.json()));
-        set(&mut app, "env", Value::Object(env.collect()));
+        set(&mut app, "env", json!(self.env));
         let secrets = self.secrets.iter();
         let secrets = secrets.map(|(key, name)| (key.clone(), json!({ "source": name })));
         set(&mut app, "secrets", Value::Object(secrets.collect()));
@@ -243,27 +232,8 @@ impl AppDraft {
         Value::Object(app)
     }
 
-    /// Adjusts `app` for the values that its `deployed` version keeps, and returns a note if that
-    /// makes it differ from the input.
-    pub(crate) fn keep_deployed_values(&self, app: &mut Value, deployed: &Value) -> Option<String> {
-        let volumes = deployed["container"]["volumes"].as_array().into_iter().flatten();
-        // Earlier versions reserved the limit, and cannot change the reservation of an app with
-        // persistent volumes.
-        let stays_resident = self.volumes.values().any(|volume| *volume == Volume::Persistent);
-        if stays_resident
-            && !self.lifecycle.is_small
-            && volumes.into_iter().any(|volume| volume["persistent"].is_object())
-        {
-            let mem = (self.mem.limit.map(|mib| mib as f64), self.mem.reserved.is_some());
-            let cpus = (self.cpus.limit, self.cpus.reserved.is_some());
-            for (key, (limit, is_explicit)) in [("mem", mem), ("cpus", cpus)] {
-                let Some((limit, reserved)) = limit.zip(deployed[key].as_f64()) else { continue };
-                if !is_explicit && reserved <= limit && !self.overrides.contains_key(key) {
-                    app[key] = deployed[key].clone();
-                    app["resourceLimits"][key] = limit.into();
-                }
-            }
-        }
+    /// Returns a note if the app keeps the instance count of its `deployed` version.
+    pub(crate) fn note_kept_instances(&self, deployed: &Value) -> Option<String> {
         let count = deployed["instances"].as_u64().filter(|count| *count != 1)?;
         // Deploying a project starts its stopped services.
         if count == 0 && self.id().matches('/').count() > 1 {
@@ -276,8 +246,8 @@ impl AppDraft {
         (self.instances.is_none() && !is_autoscaled).then(|| {
             let id = self.id();
             format!(
-                "{id} keeps its {count} instances, because the input sets no number. Change it \
-                 with `bramble scale {id}=1`"
+                "{id} keeps its {count} instances, because the input sets no number. Change it with `{}`",
+                Operation::Scale { app: id.clone(), instances: 1 }
             )
         })
     }
@@ -304,9 +274,6 @@ impl AppDraft {
         set(&mut docker, "parameters", parameters.into());
         if self.privileged {
             docker.insert("privileged".into(), true.into());
-        }
-        if self.pull {
-            docker.insert("forcePullImage".into(), true.into());
         }
         let mut container = Map::new();
         container.insert("type".into(), "DOCKER".into());
@@ -388,15 +355,6 @@ impl<T: PartialOrd + Copy + Into<Value>> Size<T> {
                 reserved if reserved < limit => (reserved, Some(limit.into())),
                 _ => (limit, None),
             },
-        }
-    }
-}
-
-impl EnvValue {
-    fn json(&self) -> Value {
-        match self {
-            EnvValue::Text(text) => text.clone().into(),
-            EnvValue::Secret(key) => json!({ "secret": key }),
         }
     }
 }

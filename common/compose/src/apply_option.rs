@@ -1,7 +1,7 @@
 //! Applies one `docker run` option to an app. Compose keys are mapped to the same options.
 
 use crate::amounts::{cpus, flag, mib, seconds};
-use crate::app::{AppDraft, EnvValue};
+use crate::app::AppDraft;
 use crate::error::TranslateError;
 use crate::mount::Mount;
 use crate::notes::Topic;
@@ -36,7 +36,7 @@ impl AppDraft {
         match name {
             "name" => self.name = value.trim_start_matches('/').into(),
             "env" => self.variable(value, location)?,
-            "tz" => drop(self.env.insert("TZ".into(), EnvValue::Text(value.into()))),
+            "tz" => drop(self.env.insert("TZ".into(), value.into())),
             "label" => {
                 let (key, value) = value.split_once('=').unwrap_or((value, ""));
                 self.labels.insert(key.into(), value.into());
@@ -153,10 +153,11 @@ impl AppDraft {
                 return Err(TranslateError::at(location, format!("{text:?} has no name")));
             }
             Some((name, value)) => {
-                self.env.insert(name.into(), EnvValue::Text(value.into()));
+                self.env.insert(name.into(), value.into());
             }
             None if location.starts_with("--") => self.notes.list(Topic::Unset, text),
-            None => self.notes.list(Topic::Optional, text),
+            // Compose passes such a variable on only if the shell has it.
+            None => {}
         }
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! The facts about a cluster that a translation depends on.
 
 use bramble_core::model::{
-    LABEL_AUTOSCALE_IDLE, LABEL_LIFECYCLE, LABEL_SERVICE, PROVIDER_BIND, PROVIDER_NAMED,
-    Permission, ProjectSpec, is_time_zone_path,
+    InheritedDefaults, LABEL_AUTOSCALE_IDLE, LABEL_LIFECYCLE, LABEL_SERVICE, PROVIDER_BIND,
+    PROVIDER_NAMED, Permission, ProjectSpec, is_time_zone_path,
 };
 use bramble_protocol::native::{LocalFiles, Projects, ResolvedImage};
 use serde_json::Value;
@@ -15,16 +15,11 @@ pub struct Cluster {
     pub apps: Vec<Value>,
     /// The port of the API, if it is known.
     pub api_port: Option<u16>,
-    /// Whether all masters and agents support networks.
-    pub supports_networks: bool,
     /// The existing networks, and whether each is internal.
     pub networks: BTreeMap<String, bool>,
     /// The known problems of the tunnels between nodes, each with its fix.
     pub tunnel_problems: Vec<String>,
-    /// `None` unless all nodes support named volumes. Each instance then gets its own volumes.
-    pub storage: Option<Storage>,
-    /// Whether all nodes support Docker's lifecycle, service addresses, digests and updates of files.
-    pub is_current: bool,
+    pub storage: Storage,
     pub has_several_nodes: bool,
     /// Whether the deployment removes the apps of its project that the input lacks.
     pub removes_orphans: bool,
@@ -36,8 +31,6 @@ pub struct Cluster {
     pub projects: Projects,
     /// The images that the caller has looked up.
     pub images: BTreeMap<String, ResolvedImage>,
-    /// The problems that the caller's test of the tunnels has found.
-    pub tunnel_test: Option<Vec<String>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -90,7 +83,11 @@ pub enum PathUse {
 
 impl Cluster {
     pub(crate) fn volumes(&self) -> impl Iterator<Item = &ExistingVolume> {
-        self.storage.iter().flat_map(|storage| &storage.volumes)
+        self.storage.volumes.iter()
+    }
+
+    pub(crate) fn inherited(&self, id: &str) -> InheritedDefaults {
+        self.projects.inherited.get(id).copied().unwrap_or_default()
     }
 
     /// Returns the apps of a top-level group, which is named without its slash.
@@ -265,10 +262,6 @@ impl<'a> DeployedApp<'a> {
 
     pub(crate) fn is_on_networks(self) -> bool {
         self.networks().next().is_some()
-    }
-
-    pub(crate) fn is_on_bridge(self) -> bool {
-        self.list("/networks").any(|network| network["mode"] == "container/bridge")
     }
 
     /// Returns the service ports. On a network, a mapping needs a host port or a label to have one.

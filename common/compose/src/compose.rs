@@ -7,16 +7,16 @@ use crate::file::ComposeFile;
 use crate::load::Project;
 use crate::notes::Notes;
 use crate::yaml::Node;
-use crate::{Addressing, compat, ids, service};
+use crate::{Cluster, ids, service};
 use std::collections::BTreeSet;
 
 pub(crate) fn translate(
     project: &Project,
     name: &str,
-    addressing: Addressing<'_>,
+    cluster: Option<&Cluster>,
 ) -> Result<(Vec<AppDraft>, Notes), TranslateError> {
     project.local_paths()?;
-    let (root, mut notes) = (&project.root, project.notes.clone());
+    let root = &project.root;
     let project_name = if name.is_empty() { project.name().unwrap_or("compose") } else { name };
     let (group, prefix) = (format!("/{}", ids::part(project_name)), name_prefix(project_name));
     let file = ComposeFile { group, prefix, project };
@@ -24,7 +24,7 @@ pub(crate) fn translate(
     for (name, service) in root.get("services").and_then(Node::mapping).unwrap_or_default() {
         let draft = service::draft(name, service, &file);
         let mut draft = draft.map_err(|error| with_unset_variables(error, &project.unset))?;
-        if let Addressing::Networks(cluster) = addressing {
+        if let Some(cluster) = cluster {
             ProjectNetworks::new(project_name, root, cluster).attach(&mut draft, service)?;
         }
         if let Some(other) = drafts.iter().find(|other| other.id() == draft.id()) {
@@ -33,10 +33,7 @@ pub(crate) fn translate(
         }
         drafts.push(draft);
     }
-    if matches!(addressing, Addressing::ServicePorts) {
-        compat::note_declared_networks(root, &mut notes);
-    }
-    Ok((drafts, notes))
+    Ok((drafts, project.notes.clone()))
 }
 
 /// Adds unset variables to an error about an image name or a port, because they are the usual

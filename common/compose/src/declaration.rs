@@ -17,8 +17,6 @@ const SETTINGS: [&str; 5] = ["size", "copies", "interval", "failover", "failover
 pub struct SecretUpload {
     pub name: String,
     pub source: Source,
-    /// Whether the value is also used as a variable, which must not end with a newline.
-    pub is_variable: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,10 +41,7 @@ impl SecretUpload {
     ///
     /// # Errors
     /// The value is empty or too large.
-    pub fn value(&self, mut bytes: Vec<u8>) -> Result<Vec<u8>, TranslateError> {
-        while self.is_variable && matches!(bytes.last(), Some(b'\n' | b'\r')) {
-            bytes.pop();
-        }
+    pub fn value(&self, bytes: Vec<u8>) -> Result<Vec<u8>, TranslateError> {
         if (1..=SECRET_BYTES_MAX).contains(&bytes.len()) {
             return Ok(bytes);
         }

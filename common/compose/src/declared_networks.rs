@@ -8,6 +8,7 @@ use crate::ids;
 use crate::membership::{Membership, NetworkMode};
 use crate::yaml::{Node, Value, text};
 use bramble_core::docker::NETWORK_MODES;
+use bramble_core::remedy::Operation;
 use std::cmp::Reverse;
 
 /// The network of a service that lists none.
@@ -115,8 +116,9 @@ impl<'a> ProjectNetworks<'a> {
                 format!("{name} is a mode, not a network. Use `network_mode: {name}`")
             }
             None => format!(
-                "the external network {name} does not exist. Create it with `bramble network \
-                 create {name}`. If another group has it, the role deploy needs the grant network:{name}"
+                "the external network {name} does not exist. Create it with `{}`. If another group has it, \
+                     the role deploy needs the grant network:{name}",
+                Operation::CreateNetwork { network: name.to_string(), internal: false }
             ),
         };
         Err(TranslateError::at(location, problem))

@@ -18,8 +18,6 @@ const STRATEGY_LABELS: [&str; 5] =
     [LABEL_CANARY, LABEL_BLUE_GREEN, LABEL_GLOBAL, LABEL_AUTOSCALE_MAX, LABEL_SINGLE_INSTANCE];
 
 pub(crate) fn apply(draft: &mut AppDraft, cluster: &Cluster, input: Input<'_>) {
-    // The tag is resolved once for all instances.
-    draft.pull = false;
     if draft.labels.entry(LABEL_LIFECYCLE.into()).or_insert("docker".into()) != "docker" {
         return;
     }
@@ -60,9 +58,7 @@ pub(crate) fn apply(draft: &mut AppDraft, cluster: &Cluster, input: Input<'_>) {
         && !draft.has_label(&STRATEGY_LABELS)
         && !draft.overrides.contains_key("upgradeStrategy")
         && !draft.volumes.values().any(stops_first_by_default);
-    // Replicas that were deployed with task addresses may find each other through them.
-    let has_peers =
-        deployed.filter(is_scaled).is_some_and(|app| app["labels"][LABEL_ENDPOINT_MODE] != "vip");
+    let has_peers = cluster.inherited(&draft.id()).task_addresses;
     if !draft.memberships.is_empty()
         && !draft.is_isolated()
         && draft.lifecycle.has_service_address.unwrap_or(!has_peers)
@@ -87,8 +83,8 @@ fn secret_files(draft: &AppDraft, cluster: &Cluster) -> Vec<String> {
     let entry = |(path, _): (&String, _)| {
         let SecretFile { source, uid, gid, mode } =
             draft.secret_files.get(path).cloned().unwrap_or_default();
-        let local = source
-            .and_then(|source| cluster.storage.as_ref()?.local.file_access.get(&source).copied());
+        let local =
+            source.and_then(|source| cluster.storage.local.file_access.get(&source).copied());
         let [local_uid, local_gid, local_mode] = local.unwrap_or([0, 0, SECRET_MODE]);
         format!(
             "{path}={}:{}:{:04o}",

@@ -2,7 +2,7 @@
 
 use crate::app::{AppDraft, Volume};
 use crate::cluster::Cluster;
-use bramble_core::model::{LABEL_DOCKER_SOCKET, LABEL_LIFECYCLE, PROVIDER_DOCKER_SOCKET};
+use bramble_core::model::{LABEL_DOCKER_SOCKET, PROVIDER_DOCKER_SOCKET};
 use serde_json::Value;
 
 const WEB_PORTS: [u16; 2] = [80, 443];
@@ -16,18 +16,11 @@ pub(crate) fn apply(draft: &mut AppDraft, cluster: &Cluster) {
     let (deployed, name) = (cluster.app(&draft.id()), draft.name.clone());
     // The socket shows every app's logs, so an app of an earlier release does not gain it unasked. The label
     // remembers that after the app has been deployed again.
-    let stays_without = deployed.is_some_and(|app| {
-        !has_socket(app)
-            && (app["labels"][LABEL_LIFECYCLE].is_null()
-                || app["labels"][LABEL_DOCKER_SOCKET] == "false")
-    });
+    let stays_without = cluster.inherited(&draft.id()).without_docker_socket
+        || deployed.is_some_and(|app| app["labels"][LABEL_DOCKER_SOCKET] == "false");
     let choice = draft.labels.get(LABEL_DOCKER_SOCKET).map(|value| value == "true");
     for (target, location) in std::mem::take(&mut draft.docker_sockets) {
-        if !cluster.is_current {
-            draft.notes.add(format!(
-                "{location}: ignored: the Docker socket requires all nodes to be upgraded"
-            ));
-        } else if choice.is_none() && stays_without {
+        if choice.is_none() && stays_without {
             draft.labels.insert(LABEL_DOCKER_SOCKET.into(), "false".into());
             draft.notes.add(format!(
                 "{location}: ignored, because {name} was deployed without it. To let {name} read all apps and their \

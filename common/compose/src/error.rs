@@ -1,5 +1,7 @@
 //! Translation errors.
 
+use crate::special_spaces;
+use bramble_core::remedy::Operation;
 use saphyr::ScanError;
 use thiserror::Error;
 
@@ -19,10 +21,8 @@ pub enum TranslateError {
     TooLong,
     #[error("line {line}: {problem}")]
     Line { line: usize, problem: String },
-    #[error(
-        "{problems}. Nothing was changed. An administrator can run `bramble settings {settings}`"
-    )]
-    Obstacles { problems: String, settings: String },
+    #[error("{problems}. Nothing was changed. An administrator can run `{allow}`")]
+    Obstacles { problems: String, allow: Operation },
     /// An option or a key, such as `services.web.ports`.
     #[error("{place}: {problem}")]
     At { place: String, problem: String },
@@ -52,13 +52,6 @@ pub enum Refusal {
          add `--project-name {group}`; to deploy separately, set `name` in the file"
     )]
     OtherDirectory { group: String, directory: String },
-    #[error("--remove-orphans applies to the whole project: name no service")]
-    PartialRemoval,
-    #[error(
-        "--remove-orphans would also remove {inactive}, whose profile is not active. Add its --profile, or run \
-         `bramble rm {orphan}`"
-    )]
-    InactiveRemoval { inactive: String, orphan: String },
     #[error(
         "{app} would write to the volume {volume} while {other}, which is not in the file, still does. If you \
          renamed the service, add --remove-orphans. If both are meant to run, add --force"
@@ -70,8 +63,8 @@ pub enum Refusal {
     )]
     SecondWriter { app: String, volume: String, other: String },
     #[error(
-        "{app} uses {host_use} of {node}, but its volume is on {owner}. Nothing was changed. Run \
-         `bramble volume move '{volume}' {node}` first"
+        "{app} uses {host_use} of {node}, but its volume is on {owner}. Nothing was changed. Run `{}` first",
+        Operation::move_volume(volume, node)
     )]
     DataElsewhere { app: String, host_use: String, node: String, volume: String, owner: String },
     #[error(
@@ -81,8 +74,8 @@ pub enum Refusal {
     BoundElsewhere(String),
     #[error(
         "the files of the project's local paths are in volumes: {all}. To bind the paths instead, run `bramble \
-         compose down`. Then copy each volume back, as in `bramble volume export {first} | tar -xp -C PATH`, and \
-         delete it with `bramble volume rm`"
+         compose down`. Then copy each volume back, as in `{} | tar -xp -C PATH`, and delete it with `bramble volume rm`",
+        Operation::ExportVolume { volume: first.clone(), snapshot: None }
     )]
     HasCopies { all: String, first: String },
     #[error(
@@ -101,6 +94,11 @@ pub enum Refusal {
 }
 
 impl TranslateError {
+    pub(crate) fn special_space(line: usize) -> Self {
+        let problem =
+            "replace the special space, such as a no-break space, with a plain one".into();
+        Self::Line { line, problem }
+    }
     pub(crate) fn at(location: &str, problem: impl Into<String>) -> TranslateError {
         TranslateError::At { place: location.into(), problem: problem.into() }
     }
@@ -116,6 +114,9 @@ impl TranslateError {
 
 /// Converts a scanner error into an error that quotes the offending line.
 pub(crate) fn syntax_error(text: &str, error: &ScanError) -> TranslateError {
+    if let Some(at) = text.lines().position(special_spaces::is_in_syntax) {
+        return TranslateError::special_space(at + 1);
+    }
     let line = error.marker().line();
     let content = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
     let problem = if content.trim_start_matches(' ').starts_with('\t') {

@@ -1,7 +1,6 @@
 //! Derives the facts about a cluster from the API's views, which a client fetches and a master has at hand.
 
 use crate::cluster::{Cluster, ExistingVolume, NodeFacts, Storage};
-use bramble_core::level;
 use bramble_core::model::{Permission, ROLE_ANY};
 use bramble_protocol::native::{AgentView, Projects, Tunnels, VolumeState, VolumeView};
 use serde_json::Value;
@@ -12,11 +11,8 @@ pub struct Facts {
     /// The IDs of each task's app and agent.
     pub tasks: Vec<(String, String)>,
     pub agents: Vec<AgentView>,
-    /// The feature level that all nodes have.
-    pub level: u32,
     pub api_port: Option<u16>,
-    /// `None` if the masters are too old for networks.
-    pub tunnels: Option<Tunnels>,
+    pub tunnels: Tunnels,
     /// The networks, and whether each is internal.
     pub networks: BTreeMap<String, bool>,
     pub volumes: Vec<VolumeView>,
@@ -26,8 +22,6 @@ pub struct Facts {
 impl From<Facts> for Cluster {
     fn from(facts: Facts) -> Self {
         let agents = &facts.agents;
-        let has_volumes = agents.iter().all(|agent| agent.named_volumes)
-            && (!agents.is_empty() || level::VOLUMES.is_in(facts.level));
         let volumes =
             facts.volumes.into_iter().filter(|volume| volume.state != VolumeState::GivenUp);
         let have_reported =
@@ -46,12 +40,9 @@ impl From<Facts> for Cluster {
         Cluster {
             apps: facts.apps,
             api_port: facts.api_port,
-            supports_networks: facts.tunnels.as_ref().is_some_and(|tunnels| tunnels.supported),
             networks: facts.networks,
-            tunnel_problems: facts.tunnels.as_ref().map(problems).unwrap_or_default(),
-            storage: has_volumes
-                .then(|| Storage { volumes: volumes.map(volume).collect(), ..Storage::default() }),
-            is_current: level::DOCKER_LIFECYCLE.is_in(facts.level),
+            tunnel_problems: problems(&facts.tunnels),
+            storage: Storage { volumes: volumes.map(volume).collect(), ..Storage::default() },
             has_several_nodes: agents.len() > 1,
             permissions: have_reported.then(|| granted.flatten().collect()),
             nodes: agents.iter().map(node).collect(),
@@ -59,15 +50,6 @@ impl From<Facts> for Cluster {
             projects: facts.projects,
             ..Cluster::default()
         }
-    }
-}
-
-impl Cluster {
-    pub fn record_tunnel_test(&mut self, result: Result<Tunnels, impl std::fmt::Display>) {
-        self.tunnel_test = Some(match result {
-            Ok(tunnels) => problems(&tunnels),
-            Err(error) => vec![format!("the test failed: {error}")],
-        });
     }
 }
 

@@ -3,16 +3,16 @@
 //! `load` combines the files of a Compose project, and `support` reports the keys that have no
 //! effect. Every container then becomes an `AppDraft`. The `run` and `compose` modules populate it
 //! by applying `docker run` options; Compose keys are mapped to the same options. `networks` then
-//! lets the apps reach each other by their Docker names, or `compat` does if they cannot use
-//! networks. `translate` chooses between the two, and `planner` completes the result.
+//! lets the apps reach each other by their Docker names, or `bridge` does for `docker run` without a
+//! network. `translate` checks the result, and `planner` completes it.
 //! This crate performs no I/O of its own.
 
 mod amounts;
 mod app;
 mod apply_option;
+mod bridge;
 mod build;
 mod cluster;
-mod compat;
 mod compose;
 mod declaration;
 mod declared_networks;
@@ -33,7 +33,6 @@ mod local_paths;
 mod long_syntax;
 mod membership;
 mod mentions;
-mod migration;
 mod mount;
 mod networks;
 mod notes;
@@ -50,6 +49,7 @@ mod routes;
 mod run;
 mod service;
 mod shared_network;
+mod special_spaces;
 mod storage;
 mod stored;
 mod support;
@@ -77,7 +77,7 @@ pub use translate::Input;
 
 use app::AppDraft;
 use bramble_core::model::Permission;
-use notes::{Notes, Topic};
+use notes::Notes;
 use serde_json::{Value, json};
 
 /// Translated apps, with notes for the user.
@@ -148,8 +148,8 @@ pub fn project_id(name: &str) -> String {
 /// # Errors
 /// The file cannot be parsed or is invalid. The message gives the location.
 pub fn services(project: &Project, name: &str) -> Result<Vec<Value>, TranslateError> {
-    let input = Input::Compose { project, name };
-    Ok(input.translate(Addressing::ServicePorts, &Cluster::default())?.translation.apps)
+    let (drafts, _) = compose::translate(project, name, None)?;
+    Ok(drafts.iter().map(AppDraft::json).collect())
 }
 
 /// Returns the images that a project builds.
@@ -157,7 +157,7 @@ pub fn services(project: &Project, name: &str) -> Result<Vec<Value>, TranslateEr
 /// # Errors
 /// As [`services`].
 pub fn builds(project: &Project, name: &str) -> Result<Vec<Build>, TranslateError> {
-    let (drafts, _) = compose::translate(project, name, Addressing::ServicePorts)?;
+    let (drafts, _) = compose::translate(project, name, None)?;
     Ok(drafts.into_iter().filter_map(|draft| draft.build).collect())
 }
 
@@ -170,7 +170,7 @@ pub fn mounted_paths(
     project: &Project,
     name: &str,
 ) -> Result<Vec<(String, PathUse)>, TranslateError> {
-    let (drafts, _) = compose::translate(project, name, Addressing::ServicePorts)?;
+    let (drafts, _) = compose::translate(project, name, None)?;
     Ok(drafts.iter().flat_map(storage::paths).collect())
 }
 
@@ -184,7 +184,7 @@ pub fn named_volumes(
     name: &str,
     app_ids: Option<&[String]>,
 ) -> Result<Vec<String>, TranslateError> {
-    let (drafts, _) = compose::translate(project, name, Addressing::ServicePorts)?;
+    let (drafts, _) = compose::translate(project, name, None)?;
     let (mut names, mut shared) = (Vec::new(), Vec::new());
     for draft in &drafts {
         for volume in storage::own_volumes(draft) {
@@ -209,15 +209,6 @@ pub fn looks_like_run(text: &str) -> bool {
     yaml::checked_input(text).is_ok_and(run::starts_with_run)
 }
 
-/// How the apps of an input reach each other.
-#[derive(Clone, Copy)]
-enum Addressing<'a> {
-    /// Through networks, on this cluster.
-    Networks(&'a Cluster),
-    /// Through service ports; see `compat`.
-    ServicePorts,
-}
-
 /// A translation, with the facts that are checked against the cluster.
 struct Translated {
     translation: Translation,
@@ -234,33 +225,25 @@ fn finish(
 ) -> Result<Translated, TranslateError> {
     shared_network::resolve(&mut drafts, cluster)?;
     let resources = storage::resolve(&mut drafts, cluster)?;
-    lifecycle::apply(&mut drafts, cluster, input.is_project());
+    lifecycle::apply(&mut drafts, input.is_project());
     drafts.iter_mut().for_each(|draft| docker_socket::apply(draft, cluster));
-    let always_pulled = drafts.iter().filter(|draft| draft.pull && cluster.is_current);
+    let always_pulled = drafts.iter().filter(|draft| draft.pull);
     let always_pulled = always_pulled.map(|draft| draft.image.clone()).collect();
-    if cluster.is_current {
-        drafts.iter_mut().for_each(|draft| docker_lifecycle::apply(draft, cluster, input));
-    }
+    drafts.iter_mut().for_each(|draft| docker_lifecycle::apply(draft, cluster, input));
     let mut used_ports = published::PortSet::new();
     drafts.iter_mut().for_each(|draft| draft.add_published_mappings(&mut used_ports, cluster));
     networks::connect(&mut drafts)?;
-    compat::connect(&mut drafts, used_ports, &mut notes);
+    bridge::connect(&mut drafts, used_ports, &mut notes);
     volumes::note_volume_problems(&drafts, &mut notes);
     if !docker_socket::has_own_proxy(&drafts, cluster) {
         routes::add_all(&mut drafts, cluster);
     }
     let apps = drafts.iter().map(AppDraft::json).collect();
     for draft in &mut drafts {
-        if draft.health.command.is_some() && !cluster.is_current {
-            notes.list(Topic::HealthChecks, format!("health check of {}", draft.name));
-        }
         notes.append(std::mem::take(&mut draft.notes));
     }
     let builds = drafts.iter().filter_map(|draft| draft.build.clone()).collect();
     let obstacles = obstacles::take_from(&mut notes, cluster);
-    if cluster.is_current {
-        notes.remove_routine();
-    }
     let warnings = notes.warnings();
     let translation =
         Translation { apps, notes: notes.sentences(), warnings, always_pulled, builds, resources };

@@ -1,13 +1,10 @@
 //! Translates restart policies, `depends_on` conditions and `mode: global` into labels.
 
 use crate::app::{AppDraft, Lifecycle};
-use crate::cluster::Cluster;
-use crate::notes::Topic;
 use bramble_core::model::{LABEL_GLOBAL, LABEL_READY_WHEN, LABEL_RESTART, ReadyWhen};
 use std::collections::BTreeMap;
 
-/// Sets the labels if the cluster supports them, and adds notes otherwise.
-pub(crate) fn apply(drafts: &mut [AppDraft], cluster: &Cluster, is_project: bool) {
+pub(crate) fn apply(drafts: &mut [AppDraft], is_project: bool) {
     let mut conditions: BTreeMap<String, ReadyWhen> = BTreeMap::new();
     for (id, condition) in drafts.iter().flat_map(|draft| draft.lifecycle.conditions.clone()) {
         conditions
@@ -18,28 +15,9 @@ pub(crate) fn apply(drafts: &mut [AppDraft], cluster: &Cluster, is_project: bool
     for draft in drafts {
         let Lifecycle { finishes, always_restarts, global, .. } = draft.lifecycle.clone();
         let condition = conditions.get(&draft.id()).copied();
-        if cluster.storage.is_none() {
-            let awaited = condition.filter(|condition| *condition == ReadyWhen::Completed);
-            let awaited = awaited.map(|_| format!("services.{}", draft.name));
-            finishes
-                .into_iter()
-                .chain(awaited)
-                .for_each(|service| draft.notes.list(Topic::OneOff, service));
-            if let Some(location) = global {
-                draft.notes.add(format!(
-                    "{location}: the number of tasks does not follow the number of nodes. Each \
-                     node runs at most one; set the count with `bramble scale`"
-                ));
-            }
-            continue;
-        }
         // Compose never restarts a service that has no policy.
         let completes = finishes.is_some() || (is_project && !always_restarts);
-        let policy = if draft.lifecycle.never_restarts && cluster.projects.supported {
-            "never"
-        } else {
-            "on-failure"
-        };
+        let policy = if draft.lifecycle.never_restarts { "never" } else { "on-failure" };
         let labels = [
             completes.then_some((LABEL_RESTART, policy)),
             global.map(|_| (LABEL_GLOBAL, "true")),

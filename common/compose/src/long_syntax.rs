@@ -1,13 +1,14 @@
 //! Service keys that have both a short syntax, as in `docker run`, and a long syntax.
 
 use crate::amounts::flag;
-use crate::app::{AppDraft, EnvValue, SecretFile, Volume};
+use crate::app::{AppDraft, SecretFile, Volume};
 use crate::declaration::{Declaration, PendingMount, SecretUpload, Source};
 use crate::error::TranslateError;
 use crate::file::ComposeFile;
 use crate::mount::Mount;
 use crate::notes::Topic;
 use crate::yaml::{Node, text};
+use bramble_core::remedy::Operation;
 
 /// The directory in which Docker mounts secrets.
 const SECRETS: &str = "/run/secrets";
@@ -110,50 +111,20 @@ impl AppDraft {
     /// Mounts the secret `name`, whose value the input may provide.
     pub(crate) fn mount_secret(&mut self, name: &str, target: String, value: Option<Source>) {
         let (key, stored) = self.secret(name);
+        let create = |file| Operation::CreateSecret { secret: stored.clone(), file };
         let hint = match &value {
-            Some(Source::Path(path)) => format!("`bramble secret create {stored} {path}`"),
-            Some(Source::Text(_)) => {
-                format!("`bramble secret create {stored}` with the content of {name}")
-            }
-            None => format!("`bramble secret create {stored}`"),
+            Some(Source::Path(path)) => format!("`{}`", create(Some(path.clone()))),
+            Some(Source::Text(_)) => format!("`{}` with the content of {name}", create(None)),
+            None => format!("`{}`", create(None)),
         };
         match value {
             Some(source) => {
-                let upload = SecretUpload { name: stored, source, is_variable: false };
+                let upload = SecretUpload { name: stored, source };
                 self.secret_uploads.push((upload, hint));
             }
             None => self.notes.list(Topic::RequiredSecrets, hint),
         }
         self.volumes.insert(target, Volume::Secret(key));
-    }
-
-    /// Replaces variables such as `PASSWORD_FILE=/run/secrets/x` with `PASSWORD`, set to the
-    /// secret's value. Many images accept both forms. On nodes without Docker's lifecycle, only the
-    /// task's initial user can read the file, and these images switch to another user.
-    pub(crate) fn secrets_as_variables(&mut self) {
-        for (name, setting) in std::mem::take(&mut self.env) {
-            let path = match &setting {
-                EnvValue::Text(path) => path.as_str(),
-                EnvValue::Secret(_) => "",
-            };
-            let base_name = name.strip_suffix("_FILE").or_else(|| name.strip_prefix("FILE__"));
-            let base_name = base_name.map(|base_name| base_name.trim_end_matches('_'));
-            let (name, setting) = match (base_name, self.volumes.get(path)) {
-                (Some(base_name), Some(Volume::Secret(key))) if !base_name.is_empty() => {
-                    self.notes.add(format!(
-                        "{name} of {}: replaced by {base_name}, set to the secret's value",
-                        self.name
-                    ));
-                    let stored = self.secrets.get(key);
-                    for (upload, _) in self.secret_uploads.iter_mut() {
-                        upload.is_variable |= Some(&upload.name) == stored;
-                    }
-                    (base_name.to_string(), EnvValue::Secret(key.clone()))
-                }
-                _ => (name, setting),
-            };
-            self.env.insert(name, setting);
-        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Finds references to other containers in a container's settings: `postgres://user@db:5432/shop`,
 //! `DB_HOST=db`.
 
-use crate::app::{AppDraft, EnvValue};
+use crate::app::AppDraft;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Default ports of well-known server images. Compose files rarely list them, because in Docker
@@ -59,22 +59,9 @@ fn is_name_char(character: char) -> bool {
 }
 
 impl AppDraft {
-    /// Returns whether the container is a database, whose data should persist.
-    pub(crate) fn has_data(&self) -> bool {
-        const DATABASES: [u16; 9] = [3306, 5432, 5984, 7687, 8086, 8123, 9000, 9200, 27017];
-        // Redis is usually a cache, unless it has persistence enabled.
-        let saves =
-            || self.texts().any(|text| text.contains("--appendonly") || text.contains("--save"));
-        known_port(crate::ids::of_image(&self.image))
-            .is_some_and(|port| DATABASES.contains(&port) || (port == 6379 && saves()))
-    }
-
     /// Returns the container's environment values, arguments and labels.
     fn texts(&self) -> impl Iterator<Item = &str> {
-        let settings = self.env.values().filter_map(|setting| match setting {
-            EnvValue::Text(text) => Some(text),
-            EnvValue::Secret(_) => None,
-        });
+        let settings = self.env.values();
         let args = self.entrypoint.iter().chain(&self.args).chain(self.labels.values());
         settings.chain(args).map(String::as_str)
     }

@@ -1,6 +1,6 @@
 //! Puts apps on networks, where they find each other by their Docker names at any port.
 
-use crate::Addressing;
+use crate::Cluster;
 use crate::app::{AppDraft, PortMapping};
 use crate::error::TranslateError;
 use crate::ids;
@@ -67,10 +67,9 @@ impl AppDraft {
     /// Joins the networks of a `docker run` command. A container without any stays on the bridge.
     pub(crate) fn attach_named_networks(
         &mut self,
-        addressing: Addressing<'_>,
+        cluster: &Cluster,
     ) -> Result<(), TranslateError> {
         const LOCATION: &str = "--network";
-        let Addressing::Networks(cluster) = addressing else { return Ok(()) };
         if !self.named_networks.is_empty() && (self.is_isolated() || self.is_host_network()) {
             let problem = "host, none and container:NAME cannot be combined with a network";
             return Err(TranslateError::at(LOCATION, problem));
@@ -87,18 +86,13 @@ impl AppDraft {
 
     /// Moves a container with a port that is bound to an address from the bridge to a network. On the bridge, the
     /// task's host port would be open to other hosts. Links need the bridge.
-    pub(crate) fn leave_bridge(
-        &mut self,
-        addressing: Addressing<'_>,
-    ) -> Result<(), TranslateError> {
-        let is_possible = matches!(addressing, Addressing::Networks(cluster) if cluster.is_current);
+    pub(crate) fn leave_bridge(&mut self) -> Result<(), TranslateError> {
         let is_on_bridge = self.memberships.is_empty() && !self.is_host_network();
-        self.has_bound_port = self
+        let has_bound_port = self
             .published
             .iter()
             .any(|port| port.address.is_some_and(|address| !address.is_unspecified()));
-        self.has_bound_port &= is_on_bridge && self.links.is_empty();
-        if is_possible && self.has_bound_port {
+        if has_bound_port && is_on_bridge && self.links.is_empty() {
             self.attach("", Membership::new(RUN_NETWORK.into(), false, false), "--publish")?;
         }
         Ok(())

@@ -5,24 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A note that lists all the items it applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Topic {
-    /// Databases without a volume.
-    DataNotPersisted,
     /// Variables without a value.
     Unset,
-    /// Variables that are passed on only if the shell has them.
-    Optional,
     /// Other files that the input refers to.
     ExternalFiles,
     /// Commands that upload files as secrets.
     RequiredSecrets,
     /// Local directories that are replaced by a persistent volume.
     ReplacedByVolume,
-    /// Writable local directories, which populate a named volume.
-    Seeded,
     /// Local paths that are named like files, but do not exist.
     MissingFiles,
-    /// Local directories that do not exist.
-    MissingDirectories,
     /// Local paths of different services, one inside the other.
     NestedPaths,
     /// Local files that are mounted writable.
@@ -31,18 +23,12 @@ pub(crate) enum Topic {
     HostPaths,
     /// Privileges that the node must allow.
     Privileged,
-    /// Mounts of the host's time zone files.
-    TimeZone,
-    /// Networks that apps cannot join.
-    Networks,
     /// Network settings that have no effect.
     NetworkSettings,
     /// Published ports of apps without access to the outside.
     NotPublished,
     /// Ports whose servers may act on the client's address.
     ClientAddress,
-    /// Ports that are bound to a loopback address.
-    LocalPorts,
     /// The names and ports by which apps reach each other.
     ServiceNames,
     /// Apps that other apps depend on, but whose ports are unknown.
@@ -53,22 +39,9 @@ pub(crate) enum Topic {
     Routed,
     /// Ports of apps on the bridge that are meant to be private.
     InternalPorts,
-    /// Containers that are meant to exit.
-    OneOff,
-    /// Health checks.
-    HealthChecks,
 }
 
-/// The topics that describe normal use, on a cluster that has Docker's lifecycle.
-const ROUTINE: [Topic; 5] = [
-    Topic::DataNotPersisted,
-    Topic::Optional,
-    Topic::MissingDirectories,
-    Topic::LocalPorts,
-    Topic::Seeded,
-];
-const WARNINGS: [Topic; 8] = [
-    Topic::DataNotPersisted,
+const WARNINGS: [Topic; 7] = [
     Topic::ReplacedByVolume,
     Topic::MissingFiles,
     Topic::NestedPaths,
@@ -86,13 +59,7 @@ impl Topic {
     /// Returns the explanation that follows the list of items.
     fn sentence(self) -> &'static str {
         match self {
-            Topic::DataNotPersisted => {
-                "data is lost when the task stops, including on reboot; Docker would keep \
-                 it until the container is removed. Add a volume for the data"
-            }
-            Topic::Unset | Topic::Optional => {
-                "these variables are not set: set them or use literal values"
-            }
+            Topic::Unset => "these variables are not set: set them or use literal values",
             Topic::ExternalFiles => {
                 "not read, because only `bramble deploy` has access to the project's other files"
             }
@@ -105,12 +72,7 @@ impl Topic {
                  volume instead, initialized from the image. To mount files from a node, use \
                  an absolute path as hostPath"
             }
-            Topic::Seeded => {
-                "a writable directory is copied into a volume once, and later edits are not sent. \
-                 To send them with each deployment, mount it read-only (:ro)"
-            }
             Topic::MissingFiles => "not found, so an empty directory is mounted, as in Docker",
-            Topic::MissingDirectories => "not found, so the volume starts empty",
             Topic::NestedPaths => {
                 "nested local paths do not share data. To share it, mount the same path or a \
                  named volume in both services"
@@ -127,8 +89,6 @@ impl Topic {
                 "the app only runs on nodes with the allow-privileged setting. Remove this \
                  option if the app does not need it"
             }
-            Topic::TimeZone => "ignored: set the TZ variable instead, for example to Europe/Berlin",
-            Topic::Networks => "ignored: these apps share their node's bridge with other apps",
             Topic::NetworkSettings => {
                 "ignored: bramble gives each task one IPv4 address from the cluster range, which \
                  can change. Connect to services by name"
@@ -141,10 +101,6 @@ impl Topic {
                 "a client that connects through another node appears with that node's private address, \
                  so rules by address treat it as local. Send clients to the task's node, or set the label \
                  BRAMBLE_CLUSTER_ADDRESS=follow or BRAMBLE_PROXY_PROTOCOL=true"
-            }
-            Topic::LocalPorts => {
-                "every node serves these ports only to its own processes, not to containers or \
-                 other hosts"
             }
             Topic::ServiceNames => {
                 "the other apps in this input connect to these names through \
@@ -165,13 +121,6 @@ impl Topic {
             Topic::InternalPorts => {
                 "these service ports admit only nodes and their containers, but each task also \
                  has a host port that other hosts can reach. Only an app on a network is private"
-            }
-            Topic::OneOff => {
-                "bramble restarts a container whenever it exits, even on success. For a \
-                 one-off command, use a job, or `bramble run` without -d"
-            }
-            Topic::HealthChecks => {
-                "bramble replaces unhealthy containers, whereas Docker only reports them"
             }
         }
     }
@@ -216,10 +165,6 @@ impl Notes {
     /// Removes a topic, and returns its items.
     pub(crate) fn take(&mut self, topic: Topic) -> Option<String> {
         self.lists.remove(&topic).map(joined)
-    }
-
-    pub(crate) fn remove_routine(&mut self) {
-        self.lists.retain(|topic, _| !ROUTINE.contains(topic));
     }
 
     pub(crate) fn warnings(&self) -> Vec<String> {

@@ -5,10 +5,11 @@ use crate::cluster::Cluster;
 use crate::error::TranslateError;
 use crate::notes::{Notes, Topic};
 use bramble_core::model::{ALTERNATIVE_API_PORT, Permission};
+use bramble_core::remedy::Operation;
 
 /// Removes the notes about permissions if the nodes' settings are known. Returns those that no node has.
 pub(crate) fn take_from(notes: &mut Notes, cluster: &Cluster) -> Vec<(Permission, String)> {
-    let Some(granted) = cluster.permissions.as_ref().filter(|_| cluster.is_current) else {
+    let Some(granted) = &cluster.permissions else {
         return Vec::new();
     };
     let topics =
@@ -26,10 +27,10 @@ pub(crate) fn check(
     let describe = |(permission, items): &(Permission, String)| {
         (
             format!("no node allows {}: {items}", permission.describe()),
-            format!("{}=true", permission.setting()),
+            (permission.setting().to_string(), Some("true".to_string())),
         )
     };
-    let mut obstacles: Vec<(String, String)> = missing.iter().map(describe).collect();
+    let mut obstacles: Vec<_> = missing.iter().map(describe).collect();
     let ports = |draft: &AppDraft| -> Vec<u16> {
         let published = draft.port_mappings.iter().filter(|mapping| {
             mapping.published && (mapping.protocol == "tcp" || mapping.host.is_some())
@@ -38,18 +39,19 @@ pub(crate) fn check(
     };
     let is_used = |port: u16| drafts.iter().any(|draft| ports(draft).contains(&port));
     let is_served = |port: u16| cluster.deployed().any(|app| app.serves(port, "tcp"));
-    if let Some(port) =
-        cluster.api_port.filter(|port| cluster.is_current && is_used(*port) && !is_served(*port))
-    {
+    if let Some(port) = cluster.api_port.filter(|port| is_used(*port) && !is_served(*port)) {
         let free = (ALTERNATIVE_API_PORT..)
             .find(|port| !is_used(*port) && !is_served(*port))
             .unwrap_or_default();
-        obstacles
-            .push((format!("port {port} is used by bramble's API"), format!("api-port={free}")));
+        let setting = ("api-port".into(), Some(free.to_string()));
+        obstacles.push((format!("port {port} is used by bramble's API"), setting));
     }
     if obstacles.is_empty() {
         return Ok(());
     }
-    let (problems, settings): (Vec<String>, Vec<String>) = obstacles.into_iter().unzip();
-    Err(TranslateError::Obstacles { problems: problems.join("; "), settings: settings.join(" ") })
+    let (problems, values): (Vec<String>, _) = obstacles.into_iter().unzip();
+    Err(TranslateError::Obstacles {
+        problems: problems.join("; "),
+        allow: Operation::Set { values, node: None },
+    })
 }

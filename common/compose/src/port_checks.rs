@@ -48,18 +48,10 @@ pub(crate) fn check(
             let rival =
                 others().find(|other| mapping.published && competes(draft, mapping, **other));
             let other = rival.or(others().next()).map(|other| other.id());
-            // Without networks, the other services connect to this service port by name.
-            let is_reached_by_name = input.is_project()
-                && drafts.len() > 1
-                && !draft.uses_networks
-                && mapping.service == Some(mapping.container_port);
             let is_api = cluster.api_port == Some(number)
                 && (mapping.protocol == "tcp" || mapping.host.is_some());
             let (problem, is_fatal) = match other {
-                _ if is_api => {
-                    (api_conflict(draft, mapping, number), mapping.published || is_reached_by_name)
-                }
-                Some(other) if is_reached_by_name => (name_conflict(draft, number, other), true),
+                _ if is_api => (api_conflict(draft, mapping, number), mapping.published),
                 Some(other) if rival.is_some() => (port_in_use(number, other), true),
                 Some(other) if others().all(|other| other.has_given_up_ports()) => {
                     (taken_from_stopped(number, other), false)
@@ -127,14 +119,6 @@ fn api_conflict(draft: &AppDraft, mapping: &PortMapping, number: u16) -> String 
     format!(
         "port {number} is used by bramble's API on every node. {fix}, or move the API with the \
          `http` setting of each node"
-    )
-}
-
-fn name_conflict(draft: &AppDraft, number: u16, other: &str) -> String {
-    format!(
-        "{name}:{number} could reach {other}, which has the same service port. Make {name} listen \
-         on another port, or use networks, on which ports need not be unique",
-        name = draft.name
     )
 }
 

@@ -18,8 +18,7 @@ impl AppDraft {
         // Clients of a host port reach the task directly, so they would send no PROXY header.
         let sends_header =
             self.labels.get(LABEL_PROXY_PROTOCOL).is_some_and(|value| value == "true");
-        let replicated = self.instances.is_some_and(|instances| instances > 1)
-            || (sends_header && facts.is_current);
+        let replicated = self.instances.is_some_and(|instances| instances > 1) || sends_header;
         let all = std::mem::take(&mut self.published);
         for (at, port) in all.iter().enumerate() {
             let (container_port, protocol) = (port.container_port, port.protocol);
@@ -28,7 +27,7 @@ impl AppDraft {
                 self.port_mappings.push(PortMapping::unpublished(container_port, protocol));
                 continue;
             }
-            let addresses = self.bound_addresses(port, &all, facts);
+            let addresses = self.bound_addresses(port, &all);
             if !addresses.is_empty() && all[..at].iter().any(|earlier| earlier.has_numbers_of(port))
             {
                 continue;
@@ -68,7 +67,7 @@ impl AppDraft {
     }
 
     /// Returns the addresses of a port that is bound to some, unless they are all loopback addresses.
-    fn bound_addresses(&mut self, port: &Port, all: &[Port], facts: &Cluster) -> BTreeSet<IpAddr> {
+    fn bound_addresses(&mut self, port: &Port, all: &[Port]) -> BTreeSet<IpAddr> {
         let same = all.iter().filter(|other| other.has_numbers_of(port));
         let addresses: Option<BTreeSet<IpAddr>> =
             same.map(|other| other.address.filter(|address| !address.is_unspecified())).collect();
@@ -80,9 +79,6 @@ impl AppDraft {
         let problem = match () {
             () if addresses.iter().any(IpAddr::is_ipv6) => {
                 "cannot be bound to one IPv6 address. Use an IPv4 address"
-            }
-            () if !facts.is_current => {
-                "can be bound to an address only once all nodes are upgraded"
             }
             () if !self.uses_networks => {
                 "can be bound to an address only on a network. Add --network NAME"
@@ -115,7 +111,7 @@ impl AppDraft {
                 "{item}: {address} is ignored, as in Docker, because the app uses the host's \
                  network"
             )),
-            true if self.uses_networks => self.notes.list(Topic::LocalPorts, item),
+            true if self.uses_networks => {}
             true => self.notes.list(Topic::InternalPorts, item),
             // The same port is also published on all addresses.
             false => {}

@@ -1,7 +1,7 @@
 //! Translates Traefik labels and nginx-proxy variables into marathon-lb labels, which every node
 //! uses to route HTTP requests.
 
-use crate::app::{AppDraft, EnvValue, PortMapping};
+use crate::app::{AppDraft, PortMapping};
 use crate::cluster::{Cluster, DeployedApp};
 use crate::entry_points::{EntryPoints, Exposure};
 use crate::notes::Topic;
@@ -34,7 +34,7 @@ pub(crate) fn add_all(drafts: &mut [AppDraft], cluster: &Cluster) {
     );
     for draft in drafts {
         draft.image_port = image_port(draft, cluster);
-        draft.add_routes(&shared, cluster.is_current);
+        draft.add_routes(&shared);
     }
 }
 
@@ -52,7 +52,7 @@ fn image_port(draft: &AppDraft, cluster: &Cluster) -> Option<u16> {
 }
 
 impl AppDraft {
-    fn add_routes(&mut self, shared: &traefik::Labels, is_current: bool) {
+    fn add_routes(&mut self, shared: &traefik::Labels) {
         let traefik = traefik::Labels::of(&self.labels).with(shared);
         if let Some(label) = traefik.stream_router() {
             let name = &self.name;
@@ -76,13 +76,8 @@ impl AppDraft {
         for route in routes {
             if self.is_host_network() {
                 self.note_unpublished(&route.hosts, "the app uses the host's network")
-            } else if route.restrictions.forward_auth.is_some()
-                && !(is_current && self.uses_networks)
-            {
-                self.note_unpublished(
-                    &route.hosts,
-                    "forward authentication requires a network, and that all nodes are upgraded",
-                )
+            } else if route.restrictions.forward_auth.is_some() && !self.uses_networks {
+                self.note_unpublished(&route.hosts, "forward authentication requires a network")
             } else {
                 self.add_route(route)
             }
@@ -194,10 +189,7 @@ impl AppDraft {
     }
 
     fn variable_text(&self, name: &str) -> Option<&str> {
-        match self.env.get(name)? {
-            EnvValue::Text(text) => Some(text),
-            EnvValue::Secret(_) => None,
-        }
+        self.env.get(name).map(String::as_str)
     }
 
     fn note_unpublished(&mut self, hosts: &[String], reason: &str) {

@@ -3,10 +3,11 @@
 use crate::app::{AppDraft, id};
 use crate::error::TranslateError;
 use crate::ids;
-use crate::notes::{Notes, Topic};
+use crate::notes::Notes;
 use crate::options::{handling, is_flag, long};
 use crate::words::{self, Command, Word};
-use crate::{Addressing, ParsedRunArgs};
+use crate::{Cluster, ParsedRunArgs};
+use bramble_core::remedy::Operation;
 
 const ENGINES: [&str; 3] = ["docker", "podman", "nerdctl"];
 /// Commands used to detect where a shell prompt ends.
@@ -28,7 +29,7 @@ const NAME_PREFIX_MAX: usize = 50;
 /// Translates all `docker run` commands in a text.
 pub(crate) fn lines(
     text: &str,
-    addressing: Addressing<'_>,
+    cluster: &Cluster,
 ) -> Result<(Vec<AppDraft>, Notes), TranslateError> {
     let runs = find_runs(&without_prompts(text))?;
     if runs.is_empty() {
@@ -48,9 +49,9 @@ pub(crate) fn lines(
             let mut names = (2..=CONTAINERS_MAX + 1).map(|number| format!("{first}-{number}"));
             draft.name = names.find(|name| !is_used(name)).unwrap_or_default();
         }
-        draft.attach_named_networks(addressing)?;
+        draft.attach_named_networks(cluster)?;
         if runs.len() == 1 {
-            draft.leave_bridge(addressing)?;
+            draft.leave_bridge()?;
         }
         drafts.push(draft);
     }
@@ -59,20 +60,18 @@ pub(crate) fn lines(
         let arguments = line.split_once("network create").map_or("", |(_, arguments)| arguments);
         arguments.split(['&', ';']).next().is_some_and(|arguments| arguments.contains(" -"))
     };
-    if let Addressing::Networks(cluster) = addressing {
-        let internal = text
-            .lines()
-            .filter(|line| line.contains("network create") && line.contains("--internal"));
-        let words: Vec<&str> = internal.flat_map(|line| line.split([' ', ';', '&'])).collect();
-        let mut joined = drafts.iter().flat_map(|draft| &draft.named_networks);
-        if let Some(name) = joined.find(|name| {
-            words.contains(&name.as_str()) && cluster.networks.get(*name) != Some(&true)
-        }) {
-            let problem = format!(
-                "the network {name} would not be internal. First run `bramble network create --internal {name}`"
-            );
-            return Err(TranslateError::at("network create --internal", problem));
-        }
+    let internal =
+        text.lines().filter(|line| line.contains("network create") && line.contains("--internal"));
+    let words: Vec<&str> = internal.flat_map(|line| line.split([' ', ';', '&'])).collect();
+    let mut joined = drafts.iter().flat_map(|draft| &draft.named_networks);
+    if let Some(name) = joined
+        .find(|name| words.contains(&name.as_str()) && cluster.networks.get(*name) != Some(&true))
+    {
+        let problem = format!(
+            "the network {name} would not be internal. First run `{}`",
+            Operation::CreateNetwork { network: name.to_string(), internal: true }
+        );
+        return Err(TranslateError::at("network create --internal", problem));
     }
     if let Some(line) = text.lines().find(has_options) {
         notes.add(format!(
@@ -88,14 +87,14 @@ pub(crate) fn lines(
 pub(crate) fn words(
     words: &[String],
     is_one_off: bool,
-    addressing: Addressing<'_>,
+    cluster: &Cluster,
 ) -> Result<(Vec<AppDraft>, Notes), TranslateError> {
     let word = |text: &String| Word { text: text.clone(), placeholder: None };
     let words: Vec<Word> = words.iter().map(word).collect();
     let mut draft = draft(&words)?;
-    draft.attach_named_networks(addressing)?;
+    draft.attach_named_networks(cluster)?;
     if !is_one_off {
-        draft.leave_bridge(addressing)?;
+        draft.leave_bridge()?;
     }
     // A run gets a generated name. Its image's name must not resolve, because a client often has
     // the same image as its server.
@@ -369,13 +368,12 @@ impl AppDraft {
             return;
         }
         if has("rm") {
-            self.notes.list(Topic::OneOff, "--rm");
+            self.notes.add("--rm: an app is not removed when it exits. For a one-off command, use a job, or `bramble run` without -d");
         }
         if has("interactive") {
             self.notes.add(format!(
-                "--interactive: nothing is attached to an app's standard input. Use `bramble exec -t {} -- sh` \
-                 to open a shell",
-                self.id()
+                "--interactive: nothing is attached to an app's standard input. Use `{}` to open a shell",
+                Operation::Shell { app: self.id() }
             ));
         }
     }

@@ -15,7 +15,7 @@ pub(crate) fn resolve(drafts: &mut [AppDraft], cluster: &Cluster) -> Result<(), 
     let owners = owners.collect::<Result<Vec<_>, _>>()?;
     for (draft, owner) in drafts.iter_mut().zip(owners) {
         let Some(Owner { id, is_host_network, is_in_input }) = owner else { continue };
-        if cluster.is_current && !draft.published.is_empty() {
+        if !draft.published.is_empty() {
             return Err(error(draft, format!("it cannot publish ports. Publish them in {id}")));
         }
         draft.exposed.clear();
@@ -92,12 +92,6 @@ fn deployed_owner(name: &str, cluster: &Cluster) -> Result<Owner, String> {
         [app] => Ok(Owner {
             id: app.id().into(),
             is_host_network: app.0["networks"][0]["mode"] == "host",
-            is_in_input: false,
-        }),
-        // Callers that only list the services of an input pass no cluster.
-        [] if !cluster.is_current => Ok(Owner {
-            id: format!("/{}", ids::part(name)),
-            is_host_network: false,
             is_in_input: false,
         }),
         [] => Err(format!("no app is named {name}. Deploy it first")),

@@ -3,7 +3,7 @@
 
 use crate::app::{AppDraft, Volume};
 use crate::cluster::{Cluster, DeployedApp, ExistingVolume, PathUse, Storage, source_path};
-use crate::declaration::{Declaration, PendingMount, SecretUpload, Source};
+use crate::declaration::{PendingMount, SecretUpload, Source};
 use crate::error::TranslateError;
 use crate::local_paths::{
     local_mounts, local_name, mount_stored_files, note_nested_paths, pending,
@@ -16,6 +16,7 @@ use bramble_core::model::{
     PROVIDER_BIND, PROVIDER_FILES, PROVIDER_NAMED, is_time_zone_path, password_option,
     split_mount_options, volume_name_error,
 };
+use bramble_core::remedy::Operation;
 use bramble_protocol::native::PathKind;
 use percent_encoding::percent_decode_str;
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,17 +90,15 @@ pub(crate) fn resolve(
     drafts: &mut [AppDraft],
     cluster: &Cluster,
 ) -> Result<Resources, TranslateError> {
-    let storage = cluster.storage.as_ref();
+    let storage = &cluster.storage;
     for volume in drafts.iter_mut().flat_map(|draft| draft.volumes.values_mut()) {
-        if let (Volume::Pending(pending), Some(storage)) = (volume, storage)
+        if let Volume::Pending(pending) = volume
             && let Some(relative) = storage.local.relative_sources.get(&pending.mount.source)
         {
             pending.mount.source.clone_from(relative);
         }
     }
-    if storage
-        .is_some_and(|storage| storage.local.paths.is_some() && storage.local.binding.is_none())
-    {
+    if storage.local.paths.is_some() && storage.local.binding.is_none() {
         note_nested_paths(drafts);
     }
     let writable = drafts.iter().flat_map(local_mounts).filter(|mount| !mount.read_only);
@@ -107,9 +106,6 @@ pub(crate) fn resolve(
     let mut resolver =
         Resolver { cluster, storage, written, resources: <_>::default(), previous: <_>::default() };
     for draft in drafts.iter_mut() {
-        if !cluster.is_current {
-            draft.secrets_as_variables();
-        }
         for mount in pending(draft).cloned().collect::<Vec<_>>() {
             draft.volumes.remove(&mount.mount.target);
             resolver.mount(draft, &mount)?;
@@ -117,7 +113,7 @@ pub(crate) fn resolve(
         for (mut upload, hint) in std::mem::take(&mut draft.secret_uploads) {
             if let Source::Path(path) = &upload.source
                 && let Some(text) =
-                    storage.and_then(|storage| storage.stored.as_ref()?.get(source_path(path)))
+                    storage.stored.as_ref().and_then(|stored| stored.get(source_path(path)))
             {
                 upload.source = Source::Text(text.clone());
             }
@@ -135,7 +131,7 @@ pub(crate) fn resolve(
             _ => false,
         };
         let is_bound = |volume: &Volume| matches!(volume, Volume::External { provider, .. } if provider == PROVIDER_BIND);
-        if let Some(binding) = storage.and_then(|storage| storage.local.binding.as_ref())
+        if let Some(binding) = &storage.local.binding
             && draft.volumes.values().any(is_bound)
         {
             draft.constraints.insert(0, vec!["hostname".into(), "IS".into(), binding.node.clone()]);
@@ -179,7 +175,7 @@ fn pin_owners(drafts: &mut [AppDraft], with_host_data: &mut Vec<String>) {
 
 struct Resolver<'a> {
     cluster: &'a Cluster,
-    storage: Option<&'a Storage>,
+    storage: &'a Storage,
     /// The local names of the paths that any app mounts writable.
     written: BTreeSet<String>,
     resources: Resources,
@@ -190,15 +186,15 @@ struct Resolver<'a> {
 
 impl Resolver<'_> {
     fn kind_of(&self, path: &str) -> Option<PathKind> {
-        self.storage?.local.paths.as_ref()?.get(path).copied()
+        self.storage.local.paths.as_ref()?.get(path).copied()
     }
 
     fn has_files(&self) -> bool {
-        self.storage.is_some_and(|storage| storage.local.paths.is_some())
+        self.storage.local.paths.is_some()
     }
 
     fn volumes(&self) -> impl Iterator<Item = &ExistingVolume> {
-        self.storage.iter().flat_map(|storage| &storage.volumes)
+        self.storage.volumes.iter()
     }
 
     fn exists(&self, name: &str) -> bool {
@@ -214,7 +210,7 @@ impl Resolver<'_> {
         own.filter(|volume| volume.id.contains(&marker)).map(|volume| volume.id.clone()).collect()
     }
 
-    /// Earlier versions mounted a secret in place of a missing file.
+    /// A deployment without access to the files has mounted a secret in the file's place.
     fn has_secret_at(&self, draft: &AppDraft, target: &str) -> bool {
         let volumes =
             self.cluster.app(&draft.id()).and_then(|app| app["container"]["volumes"].as_array());
@@ -240,9 +236,8 @@ impl Resolver<'_> {
     }
 
     fn add_secret(&mut self, upload: SecretUpload) {
-        match self.resources.secrets.iter_mut().find(|other| other.name == upload.name) {
-            Some(other) => other.is_variable |= upload.is_variable,
-            None => self.resources.secrets.push(upload),
+        if self.resources.secrets.iter().all(|other| other.name != upload.name) {
+            self.resources.secrets.push(upload);
         }
     }
 
@@ -253,7 +248,7 @@ impl Resolver<'_> {
     ) -> Result<(), TranslateError> {
         let PendingMount { mount, declaration, location } = pending;
         let source = mount.source.as_str();
-        if self.storage.is_some_and(|storage| mount_stored_files(draft, pending, storage)) {
+        if mount_stored_files(draft, pending, self.storage) {
             return Ok(());
         }
         if let Some(config) = &declaration.config {
@@ -265,18 +260,14 @@ impl Resolver<'_> {
             return Ok(());
         }
         if is_time_zone_path(source) {
-            if self.cluster.is_current {
-                draft.volumes.insert(
-                    mount.target.clone(),
-                    Volume::Host { path: source.into(), read_only: true },
-                );
-            } else {
-                draft.notes.list(Topic::TimeZone, format!("{source} of {}", draft.name));
-            }
+            draft.volumes.insert(
+                mount.target.clone(),
+                Volume::Host { path: source.into(), read_only: true },
+            );
             return Ok(());
         }
         if let Some(path) =
-            self.storage.and_then(|storage| storage.local.binding.as_ref()?.paths.get(source))
+            self.storage.local.binding.as_ref().and_then(|binding| binding.paths.get(source))
         {
             *self.resources.binds.entry(path.clone()).or_default() |= !mount.read_only;
             self.resources
@@ -305,15 +296,13 @@ impl Resolver<'_> {
             (SourceKind::Named, _) if source.is_empty() => {
                 draft.mount_per_instance(mount, location)
             }
-            (SourceKind::Named, _) if self.storage.is_none() => unsupported(draft, pending),
             (SourceKind::Named, _) => match declaration.protocol() {
                 Some(protocol) => self.share(draft, pending, protocol)?,
                 None => {
                     let name = pending.volume_name();
-                    let stays_persistent =
-                        self.storage.is_some_and(|storage| storage.keeps_persistent_volumes)
-                            && !self.exists(&name)
-                            && !self.persistent_volumes(draft, &mount.target).is_empty();
+                    let stays_persistent = self.storage.keeps_persistent_volumes
+                        && !self.exists(&name)
+                        && !self.persistent_volumes(draft, &mount.target).is_empty();
                     if stays_persistent {
                         draft.mount_per_instance(mount, location);
                     } else {
@@ -322,10 +311,9 @@ impl Resolver<'_> {
                 }
             },
             (_, Some(PathKind::Directory)) if is_written => {
-                draft.notes.list(Topic::Seeded, format!("{source} (volume {local_volume})"));
                 self.named(draft, pending, local_volume)?.seed = Some(source.into());
             }
-            (_, Some(PathKind::File)) if is_written && self.cluster.is_current && !is_spread => {
+            (_, Some(PathKind::File)) if is_written && !is_spread => {
                 self.named(draft, pending, file_volume)?.seed = Some(source.into());
             }
             (SourceKind::Local, None)
@@ -365,15 +353,10 @@ impl Resolver<'_> {
             }
             // Docker creates a missing directory.
             (SourceKind::Local, None) if self.has_files() && extension.is_none() => {
-                draft
-                    .notes
-                    .list(Topic::MissingDirectories, format!("{source} (volume {local_volume})"));
                 self.named(draft, pending, local_volume)?;
             }
             (SourceKind::Local, None)
-                if self.has_files()
-                    && self.cluster.is_current
-                    && !self.has_secret_at(draft, &mount.target) =>
+                if self.has_files() && !self.has_secret_at(draft, &mount.target) =>
             {
                 draft.notes.list(Topic::MissingFiles, source);
                 self.named(draft, pending, local_volume)?;
@@ -385,11 +368,7 @@ impl Resolver<'_> {
 
     fn upload(&mut self, draft: &mut AppDraft, target: &str, source: Source, read_only: bool) {
         let provider = PROVIDER_FILES.into();
-        let name = self
-            .storage
-            .and_then(|storage| storage.local.sent.get(&source.key()))
-            .cloned()
-            .unwrap_or_default();
+        let name = self.storage.local.sent.get(&source.key()).cloned().unwrap_or_default();
         let volume = Volume::External { provider, name, read_only, options: BTreeMap::new() };
         draft.volumes.insert(target.into(), volume);
         self.resources.files.push(Files { app: draft.id(), container_path: target.into(), source });
@@ -487,11 +466,7 @@ impl Resolver<'_> {
         // Keep the password out of the app's definition.
         if let Some(password) = share.password().filter(|_| self.has_files()) {
             let (key, name) = draft.secret(&format!("{}-password", mount.source));
-            self.add_secret(SecretUpload {
-                name,
-                source: Source::Text(password),
-                is_variable: false,
-            });
+            self.add_secret(SecretUpload { name, source: Source::Text(password) });
             options.entry("o".into()).and_modify(|all| {
                 let others = split_mount_options(all)
                     .into_iter()
@@ -511,7 +486,7 @@ impl Resolver<'_> {
         for (name, (required_by, mut candidates)) in self.previous {
             let Some(planned) = self.resources.volumes.get_mut(&name) else { continue };
             if candidates.len() > 1 {
-                let existing = self.storage.iter().flat_map(|storage| &storage.volumes);
+                let existing = self.storage.volumes.iter();
                 let choices =
                     existing.filter(|volume| candidates.contains(&volume.id)).map(|volume| {
                         format!(
@@ -530,21 +505,13 @@ impl Resolver<'_> {
             planned.from = candidates.pop_first();
             if let (Some(location), None) = (required_by, &planned.from) {
                 let problem = format!(
-                    "the external volume {name} does not exist. Create it with `bramble volume create {name}`. \
-                     If another group has it, the role deploy needs the grant volume:{name}"
+                    "the external volume {name} does not exist. Create it with `{}`. \
+                 If another group has it, the role deploy needs the grant volume:{name}",
+                    Operation::CreateVolume { volume: name.to_string(), options: <_>::default() }
                 );
                 return Err(TranslateError::at(&location, problem));
             }
         }
         Ok(self.resources)
     }
-}
-
-/// Translates a named volume for a cluster with nodes of an earlier version.
-fn unsupported(draft: &mut AppDraft, PendingMount { mount, declaration, location }: &PendingMount) {
-    let Declaration { name, settings, .. } = declaration;
-    if name.is_some() || declaration.protocol().is_some() || !settings.is_empty() {
-        draft.unsupported_volume.get_or_insert(format!("volumes.{}", mount.source));
-    }
-    draft.mount_per_instance(mount, location);
 }

@@ -44,11 +44,9 @@ pub fn load_stored(
 impl Cluster {
     /// Makes plans take a project's files from its stored source.
     pub fn use_stored(&mut self, source: &ProjectSource) {
-        if let Some(storage) = &mut self.storage {
-            storage.local = source.local.clone();
-            storage.local.paths.get_or_insert_default();
-            storage.stored = Some(source.files.clone());
-        }
+        self.storage.local = source.local.clone();
+        self.storage.local.paths.get_or_insert_default();
+        self.storage.stored = Some(source.files.clone());
     }
 }
 

@@ -5,47 +5,32 @@ mod compose;
 mod files;
 mod golden;
 mod loading;
-mod migration;
 mod networks;
 mod planner;
 mod run;
 mod storage;
 mod support;
 
-use crate::translate::{Outcome, translate};
-use crate::{Addressing, Cluster, Input, Project, Sources, TranslateError, Translation};
+use crate::translate::translate as planned;
+use crate::{Cluster, Input, Project, Sources, TranslateError, Translation};
 use bramble_protocol::native::{Binding, LocalFiles, PathKind};
 use serde_json::{Value, json};
 
-/// Translates a Compose file without networks.
 fn compose(
     text: &str,
     project: &str,
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Translation, TranslateError> {
     let loaded = Project::load(Sources { variable, ..Sources::of(&[("", text)]) })?;
-    without_networks(Input::Compose { project: &loaded, name: project })
+    planned(Input::Compose { project: &loaded, name: project }, &cluster())
 }
 
 fn run_line(line: &str) -> Result<Translation, TranslateError> {
-    without_networks(Input::RunLines(line))
+    planned(Input::RunLines(line), &cluster())
 }
 
-fn without_networks(input: Input<'_>) -> Result<Translation, TranslateError> {
-    Ok(input.translate(Addressing::ServicePorts, &Cluster::default())?.translation)
-}
-
-/// Returns an empty cluster that supports networks.
 fn cluster() -> Cluster {
-    Cluster { api_port: Some(8080), supports_networks: true, ..Cluster::default() }
-}
-
-/// Plans an input that must not need a test of the tunnels.
-fn planned(input: Input<'_>, cluster: &Cluster) -> Result<Translation, TranslateError> {
-    match translate(input, cluster)? {
-        Outcome::Ready(translation) => Ok(translation),
-        Outcome::Migration(_) => panic!("the plan needs a test of the tunnels"),
-    }
+    Cluster { api_port: Some(8080), ..Cluster::default() }
 }
 
 fn file<'a>(text: &'a str, project: &'a str) -> Input<'a> {
@@ -57,15 +42,34 @@ fn file<'a>(text: &'a str, project: &'a str) -> Input<'a> {
 fn app(id: &str, image: &str, overrides: Value) -> Value {
     let mut app = json!({
         "id": id,
-        "cpus": 0.1,
-        "mem": 128,
-        "labels": { "BRAMBLE_OMIT_ENV": "HOST,PORT" },
+        "cpus": 0.01,
+        "mem": 16,
+        "labels": {
+            "BRAMBLE_LIFECYCLE": "docker", "BRAMBLE_OMIT_ENV": "HOST,PORT", "BRAMBLE_ON_UNHEALTHY": "report",
+        },
         "resourceLimits": { "cpus": "unlimited", "mem": "unlimited" },
         "networks": [{ "mode": "container/bridge" }],
         "container": { "type": "DOCKER", "docker": { "image": image }, "portMappings": [] },
+        "taskKillGracePeriodSeconds": 10,
+        "upgradeStrategy": { "minimumHealthCapacity": 1, "maximumOverCapacity": 0 },
     });
     merge_json(&mut app, overrides);
     app
+}
+
+/// Like [`app`], for a service of the project `shop`.
+fn service(name: &str, image: &str, overrides: Value) -> Value {
+    let defaults = json!({
+        "labels": { "BRAMBLE_ENDPOINT_MODE": "vip", "BRAMBLE_RESTART": "on-failure" },
+        "networks": [{ "mode": "container", "name": "shop_default" }],
+    });
+    with(app(&format!("/shop/{name}"), image, defaults), overrides)
+}
+
+/// Builds the mount of a named volume. A service with one has no upgrade strategy of its own.
+fn named_volume(name: &str, path: &str) -> Value {
+    let mount = json!({ "containerPath": path, "mode": "RW", "external": { "provider": "bramble", "name": name } });
+    json!({ "container": { "volumes": [mount] }, "upgradeStrategy": null })
 }
 
 fn merge_json(base: &mut Value, overlay: Value) {
@@ -110,6 +114,7 @@ fn persistent_volume_json(path: &str) -> Value {
 }
 
 /// Asserts that one note contains all of `fragments`.
+#[track_caller]
 fn noted(translation: &Translation, fragments: &[&str]) {
     let is_match = |note: &String| fragments.iter().all(|fragment| note.contains(fragment));
     assert!(translation.notes.iter().any(is_match), "{fragments:?} in {:#?}", translation.notes);

@@ -7,7 +7,7 @@ use crate::error::TranslateError;
 use crate::mount::{Mount, SourceKind};
 use crate::notes::{Notes, Topic};
 use bramble_core::model::LABEL_REQUIRED_PATHS;
-use bramble_core::model::{PROVIDER_DOCKER_SOCKET, PROVIDER_FILES};
+use bramble_core::remedy::Operation;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Extensions of read-only configuration files. Other paths are directories or writable files.
@@ -128,25 +128,16 @@ impl AppDraft {
     /// Mounts a configuration file from a secret.
     fn file(&mut self, source: &str) -> Volume {
         let (key, stored) = self.secret(source);
-        self.notes
-            .list(Topic::RequiredSecrets, format!("`bramble secret create {stored} {source}`"));
+        let create = Operation::CreateSecret { secret: stored, file: Some(source.to_string()) };
+        self.notes.list(Topic::RequiredSecrets, format!("`{create}`"));
         Volume::Secret(key)
     }
 }
 
-/// Adds notes for shared volumes and for databases without a volume.
+/// Adds notes for volumes that cannot be shared.
 pub(crate) fn note_volume_problems(drafts: &[AppDraft], notes: &mut Notes) {
     let mut users: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for draft in drafts {
-        let is_persistent = |volume: &Volume| match volume {
-            Volume::External { provider, .. } => {
-                ![PROVIDER_FILES, PROVIDER_DOCKER_SOCKET].contains(&provider.as_str())
-            }
-            other => !matches!(other, Volume::Secret(_)),
-        };
-        if draft.has_data() && !draft.volumes.values().any(is_persistent) {
-            notes.list(Topic::DataNotPersisted, &draft.name);
-        }
         for volume in draft.shared.iter().filter(|volume| !volume.is_empty()) {
             if draft.instances.is_some_and(|count| count > 1) {
                 notes.list(Topic::Shared, format!("{volume} of the replicas of {}", draft.name));

@@ -1,6 +1,7 @@
 //! Parses YAML into a tree that preserves scalar text and line numbers.
 
 use crate::error::{TranslateError, syntax_error};
+use crate::special_spaces;
 use crate::yaml_limits;
 use saphyr::{LoadableYamlNode, MarkedYaml, Scalar, YamlData};
 use std::collections::BTreeSet;
@@ -165,12 +166,12 @@ impl Node {
     }
 }
 
-/// Checks the size of an input, and strips a byte order mark.
+/// Checks the size of an input.
 pub(crate) fn checked_input(text: &str) -> Result<&str, TranslateError> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(TranslateError::TooLong);
     }
-    Ok(text.trim_start_matches('\u{feff}'))
+    Ok(text)
 }
 
 /// Parses the first YAML document in a text.
@@ -182,10 +183,26 @@ pub(crate) fn read(text: &str) -> Result<Node, TranslateError> {
     first.map_or(Ok(Node::new(1, Value::Null)), |first| node(first, &lines))
 }
 
+/// Whether a line is the first of a block scalar.
+fn is_in_block(lines: &[&str], line: usize) -> bool {
+    let header = lines[..line - 1].iter().rfind(|text| !text.trim().is_empty());
+    header.is_some_and(|header| header.contains(['|', '>']))
+}
+
 fn node(yaml: MarkedYaml<'_>, lines: &[&str]) -> Result<Node, TranslateError> {
     let (line, column) = (yaml.span.start.line(), yaml.span.start.col());
     let value = match yaml.data {
         YamlData::Value(Scalar::Null) => Value::Null,
+        // A string that begins its line, and is neither quoted nor a block, was meant as a key or an item.
+        YamlData::Value(Scalar::String(text))
+            if lines.get(line - 1).is_some_and(|source| {
+                special_spaces::is_in_syntax(source)
+                    && text.starts_with(source.trim_matches(' '))
+                    && !is_in_block(lines, line)
+            }) =>
+        {
+            return Err(TranslateError::special_space(line));
+        }
         YamlData::Value(Scalar::String(text)) => Value::Text(text.into_owned()),
         YamlData::Value(Scalar::Boolean(flag)) => Value::Text(flag.to_string()),
         YamlData::Value(Scalar::Integer(number)) => {
@@ -211,6 +228,9 @@ fn node(yaml: MarkedYaml<'_>, lines: &[&str]) -> Result<Node, TranslateError> {
             let mut parsed = Vec::new();
             for (key, value) in entries {
                 let name = node(key, lines)?;
+                if name.text().is_some_and(|text| text.starts_with(special_spaces::is_special)) {
+                    return Err(TranslateError::special_space(name.line));
+                }
                 let problem = || format!("{} cannot be a key: use a string", name.kind());
                 let name =
                     name.text().ok_or_else(|| TranslateError::Line { line, problem: problem() })?;

@@ -30,7 +30,7 @@ impl Pattern {
     }
 }
 
-/// Whether masters below [`crate::level::LARGE_INPUT`] cannot compile a valid pattern.
+/// Whether masters below [`crate::replay::LARGE_INPUT`] cannot compile a valid pattern.
 pub fn needs_ascii_classes(pattern: &str) -> bool {
     compile(&escape_quoted(pattern)).is_err() && Pattern::new(pattern).is_ok()
 }

@@ -1,7 +1,7 @@
 //! Determines when a task counts as healthy for deployments and rollbacks.
 
-use crate::level;
 use crate::model::{App, AppId, Deployment, Goal, GroupId, Instance, ReadyWhen, State, Task, Time};
+use crate::replay;
 
 /// How long a new instance without checks must run before it counts as healthy. Most broken apps
 /// exit within their first few seconds.
@@ -10,7 +10,7 @@ const READY_AFTER_MS: u64 = 5000;
 impl State {
     /// Returns when a deployment goes on to the apps that depend on `app`.
     pub fn ready_when(&self, app: &App) -> ReadyWhen {
-        if self.supports(level::VOLUMES) { app.policy().ready_when() } else { ReadyWhen::Healthy }
+        if self.follows(replay::VOLUMES) { app.policy().ready_when() } else { ReadyWhen::Healthy }
     }
 
     /// Returns when a ready task counts as healthy: immediately if the app has checks, otherwise
@@ -18,7 +18,7 @@ impl State {
     pub fn proven_at(&self, app: &App, task: &Task) -> Option<Time> {
         let after_ms = if app.is_checked()
             || task.probes.awaits_image_check
-            || !self.supports(level::READY_AFTER)
+            || !self.follows(replay::READY_AFTER)
         {
             0
         } else {
@@ -47,7 +47,7 @@ impl State {
                 || instance.task.as_ref().is_some_and(|task| task.healthy == Some(false))
         };
         let is_last_step = deployment.current_step as usize + 1 >= deployment.plan.steps.len();
-        self.supports(level::PROJECTS)
+        self.follows(replay::PROJECTS)
             && deployment.rollouts.is_empty()
             && is_one_project
             && affected.iter().all(is_service)

@@ -5,8 +5,8 @@ mod policy;
 pub(crate) use policy::conflicts;
 pub use policy::policy;
 
-use crate::level;
 use crate::model::{AppRecord, AuditEntry, CustomMetric, DeploymentId, State, Time};
+use crate::replay;
 use std::collections::VecDeque;
 
 /// Load up to this multiple of the target is treated as noise.
@@ -238,7 +238,7 @@ pub fn is_preemptible(state: &State, id: &DeploymentId) -> bool {
     }
     let is_autoscaled =
         |record: &AppRecord| record.app.version == deployment.version && was_autoscaled(record);
-    state.supports(level::JOBS)
+    state.follows(replay::JOBS)
         && deployment.affected().iter().all(|app| state.apps.get(app).is_some_and(is_autoscaled))
 }
 

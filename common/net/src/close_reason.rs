@@ -1,5 +1,6 @@
 //! Reasons for closing another node's link permanently, so that the node does not simply reconnect.
 
+use bramble_core::remedy::{Operation, Remedy};
 use quinn::{Connection, ConnectionError, VarInt};
 
 /// The reason sent to a peer when its link is closed permanently.
@@ -36,16 +37,20 @@ impl CloseReason {
         }
     }
 
-    /// Returns the reason followed by advice for the node's operator.
+    /// Returns what the node's operator can do.
+    pub fn remedy(self) -> Remedy {
+        match self {
+            CloseReason::Removed => Remedy::run(
+                "to rejoin with the current token, first, on this node",
+                Operation::ResetIdentity,
+            )
+            .and_run("a restricted agent needs a new token", Operation::CreateAgentToken),
+            CloseReason::Cloned => Remedy::run("give it a new identity", Operation::ResetIdentity),
+        }
+    }
+
     pub fn message(self) -> String {
-        let advice = match self {
-            CloseReason::Removed => {
-                "to rejoin, run `bramble reset-identity` on this node and join with the \
-                 current token. A restricted agent needs a new one from `bramble token create`"
-            }
-            CloseReason::Cloned => "run `bramble reset-identity` to give it a new identity",
-        };
-        format!("{}; {advice}", self.reason())
+        self.remedy().after(self.reason())
     }
 
     /// Closes a link with this reason.

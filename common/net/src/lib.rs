@@ -37,7 +37,9 @@ pub use discovery::{
     DiscoveredNode, Discovery, DiscoveryError,
 };
 pub use endpoint::{Alpn, Endpoint, EndpointError, EndpointOptions, Link, MasterTrust, issued_by};
-pub use forward::{WildcardUdpSocket, forward_tcp, forward_udp, listen_at};
+pub use forward::{
+    ProxiedPort, Router, Transport, WildcardUdpSocket, forward_tcp, listen_at, set_socket_options,
+};
 pub use http_client::{
     HttpProxy, Trust, ca_certificates, certificate_valid_from, http_client, http_client_via,
 };

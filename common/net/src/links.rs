@@ -5,7 +5,7 @@
 
 use super::close_reason::CloseReason;
 use super::directory::Directory;
-use super::endpoint::{Alpn, Endpoint, EndpointError};
+use super::endpoint::{Alpn, Endpoint};
 use super::transport::LONG_ROUND_TRIP;
 use bramble_core::model::NodeId;
 use bramble_io::{FrameError, read_frame, write_frame};
@@ -376,7 +376,7 @@ async fn race(
                 }
                 return Ok((connection, peer.role));
             }
-            Err(error) => reasons.push(error_chain(&error)),
+            Err(error) => reasons.push(bramble_core::error_chain::chain(&error)),
         }
     }
     if reasons.is_empty() {
@@ -384,17 +384,6 @@ async fn race(
     } else {
         Err(LinkError::Unreachable { node: node.clone(), reason: reasons.join("; ") })
     }
-}
-
-fn error_chain(error: &EndpointError) -> String {
-    let mut text = error.to_string();
-    let mut source = std::error::Error::source(error);
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
 }
 
 #[cfg(test)]

@@ -152,15 +152,12 @@ pub enum BackupFrame {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum RepositoryRequest {
-    /// The data is a JSON array of the complete backups, oldest first. With the parameter `partial`, it has
-    /// all backups and their items.
+    /// The data is a JSON array of the backups and their items, oldest first.
     List,
     /// The data is the content of a file.
     Read { snapshot: String, path: String },
     /// Replaces the data of the volume with the item's name. The data is the volume as JSON.
     RestoreVolume(BackupItem),
-    /// Fills an empty host directory on an agent.
-    RestoreDirectory { item: BackupItem, agent: String },
     /// Replaces a host path, and keeps its previous files. The data is JSON that says where they are.
     ReplacePath { item: BackupItem, target: HostDirectory },
     /// Reads all data back.

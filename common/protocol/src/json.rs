@@ -37,6 +37,9 @@ fn hint(text: &str, line: usize, column: usize) -> Option<&'static str> {
         '\u{201c}' | '\u{201d}' | '\u{201e}' | '\u{2018}' | '\u{2019}' => {
             Some("use straight quotes (\"), not typographic ones")
         }
+        space if space.is_whitespace() && !space.is_ascii() => {
+            Some("replace the special space, such as a no-break space, with a plain one")
+        }
         '\'' => Some("use double quotes (\")"),
         '}' | ']' if line[..at].trim_end().ends_with(',') || line[..at].trim().is_empty() => {
             Some("remove the trailing comma")
@@ -52,7 +55,7 @@ mod tests {
 
     #[test]
     fn reads_bom_crlf_and_utf16() {
-        let text = "\u{feff}{\u{a0}\"id\": \"a\"\r\n}\r\n";
+        let text = "\u{feff}{\"id\": \"a\"\r\n}\r\n";
         let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [text.as_bytes(), &utf16] {
             assert_eq!(read(bytes), Ok(json!({"id": "a"})));

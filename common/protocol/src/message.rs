@@ -47,7 +47,7 @@ pub enum ToMaster {
         #[serde(default)]
         #[serde(rename = "life")]
         incarnation: u64,
-        /// The agent subscribes to [`ToAgent::Services`], which older agents do not support.
+        /// Always true. A leader of the previous release sends [`ToAgent::Services`] only then.
         #[serde(default)]
         services: bool,
         /// The agent's gateway routes connections. The agent subscribes to
@@ -78,7 +78,7 @@ pub enum ToMaster {
     Renewed { ca: Vec<u8> },
     /// The data of these volumes has been removed.
     VolumesRemoved(Vec<VolumeId>),
-    /// Sent only after [`ToAgent::Volumes`], which shows that the leader supports it.
+    /// Sent only after [`ToAgent::Volumes`].
     Volumes(VolumeReportUpdate),
     /// Requests a lease for this agent's tasks. `requested_ms` is the time of the request on the
     /// agent's clock.
@@ -125,7 +125,7 @@ pub enum ToAgent {
     /// Sent before the assignments that depend on it, and only to agents that registered with
     /// storage support.
     Volumes(VolumeAssignments),
-    /// Follows [`ToAgent::Volumes`], if the agent supports `level::VOLUME_RECORDS`.
+    /// Follows [`ToAgent::Volumes`].
     VolumeChanges(VolumeChanges),
     /// Response to [`ToMaster::Renew`], sent only after the leader has confirmed its leadership
     /// since the request. Leased tasks may run until `requested_ms + ttl_ms` on the agent's clock.
@@ -164,9 +164,8 @@ pub enum ToAgent {
         #[serde(default)]
         heartbeat: Heartbeat,
     },
-    /// The cluster's settings for this node. Sent only to agents with feature level 11.
+    /// The cluster's settings for this node.
     Settings(bramble_core::model::NodeSettings),
-    /// Sent only to agents with `level::REGISTRIES`.
     Registries(Box<RegistryAccess>),
     /// A service table update. The first message of a session has the full table.
     Services(ServiceUpdate),
@@ -197,7 +196,7 @@ pub struct ServiceUpdate {
     pub nodes: Option<Arc<Vec<NodeAddress>>>,
     /// The update continues in the next message. The table is valid only after the last message.
     pub more: bool,
-    /// The table's number after this update; 0 from older leaders, which do not number tables.
+    /// The table's number after this update.
     #[serde(default)]
     pub number: u64,
     /// The table's ACME challenge data after this update.
@@ -365,7 +364,7 @@ pub struct HeldImage {
     pub digests: Vec<String>,
     /// When the image was added to the cluster, in Unix seconds.
     pub created_unix_s: u64,
-    /// The unpacked size. Earlier versions do not report it.
+    /// The unpacked size.
     #[serde(default)]
     pub size_bytes: u64,
     /// Whether the agent can run the image, but has no compressed layers to serve.
@@ -429,7 +428,6 @@ pub enum StreamRequest {
         /// The master can read [`ExecOutput::Bulk`].
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         bulk: bool,
-        /// Requires [`bramble_core::level::DOCKER_LIFECYCLE`], unless it is the default.
         #[serde(default, skip_serializing_if = "ExecOptions::is_default")]
         options: ExecOptions,
     },
@@ -449,7 +447,7 @@ pub enum StreamRequest {
     /// Like [`StreamRequest::LoadImage`], but uploads an OS update to the node's spare slot.
     StageOs,
     /// Like [`StreamRequest::LoadImage`], with fallback names for unnamed images: `name` from the
-    /// user and `file` from the archive's file name. Older agents do not support this request.
+    /// user and `file` from the archive's file name.
     LoadNamed {
         name: Option<String>,
         file: Option<String>,
@@ -458,15 +456,14 @@ pub enum StreamRequest {
         reserved: Vec<String>,
     },
     /// Removes images by reference. The reply is followed by one `Vec<String>` frame with the
-    /// references that existed. Older agents do not support this request.
+    /// references that existed.
     RemoveImages { references: Vec<String> },
-    /// The reply is followed by one `UsageReport` frame. Older agents do not support this request.
+    /// The reply is followed by one `UsageReport` frame.
     Measure,
     /// The reply is followed by one `Vec<UsageStep>` frame for an app or the node, newest step
-    /// first. Older agents do not support this request.
+    /// first.
     Usage { app: Option<AppId>, span: Span },
-    /// Fetches a loaded image from peers, and replies when the fetch has finished. Older agents do
-    /// not support this request.
+    /// Fetches a loaded image from peers, and replies when the fetch has finished.
     FetchImage {
         reference: String,
         /// Empty for an image from a registry, which is used if no node has it for this platform.
@@ -483,26 +480,22 @@ pub enum StreamRequest {
     /// [`crate::mesos::files::FileReply`].
     File { task_id: TaskId, path: String, request: crate::mesos::files::FileRequest },
     /// Gets an image as a task would, and replies when that has finished. A failure is
-    /// [`StreamReply::NotFound`]. `login` is a secret's name and value. Older agents do not support
-    /// this request.
+    /// [`StreamReply::NotFound`]. `login` is a secret's name and value.
     PullImage {
         reference: String,
         digests: Vec<String>,
         force_pull: bool,
         login: Option<(String, Secret)>,
     },
-    /// The reply is followed by an image archive, like that of [`VolumeRequest::Export`]. Older
-    /// agents do not support this request or the next.
+    /// The reply is followed by an image archive, like that of [`VolumeRequest::Export`].
     SaveImage { reference: String },
-    /// Exports, imports or lends a directory of the host. Without a request, the reply is followed by
-    /// one `bool` frame, which says whether the directory is empty or missing.
-    HostDirectory { path: String, request: Option<VolumeRequest> },
+    /// Exports or lends a directory of the host, read-only.
+    HostDirectory { path: String, request: VolumeRequest },
     /// Reads an image's digest and configuration from the node or else, without its layers, from its
     /// registry. With `refresh`, the registry decides what the tag means. The reply is followed by one
-    /// [`crate::native::ResolvedImage`] frame. Requires [`bramble_core::level::DOCKER_LIFECYCLE`].
+    /// [`crate::native::ResolvedImage`] frame.
     InspectImage { reference: String, refresh: bool, login: Option<(String, Secret)> },
     /// Replaces a host path. `grants` is set for a path that root had bound, and has those to add on this node.
-    /// This and the next request need an agent with `level::NODE_LOSS`.
     RestorePath {
         path: String,
         grants: Option<Vec<bramble_core::model::PathGrant>>,
@@ -510,10 +503,9 @@ pub enum StreamRequest {
     },
     /// Like [`VolumeRequest::Lend`], for an empty directory that is deleted afterward.
     LendScratch,
-    /// The reply is followed by [`crate::logs::LogFrame`]s. Requires `level::APP_LOGS`.
+    /// The reply is followed by [`crate::logs::LogFrame`]s.
     QueryLogs(crate::logs::LogQuery),
     /// Tests settings against a registry, or the URL of a mirror. A failure is [`StreamReply::Failed`].
-    /// Requires `level::REGISTRIES`.
     CheckRegistry { server: String, access: Box<RegistryAccess> },
 }
 

@@ -45,6 +45,7 @@ pub use users::*;
 pub use volumes::*;
 pub use why::*;
 
+use bramble_core::remedy::Remedy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -54,7 +55,7 @@ use serde::{Deserialize, Serialize};
 pub const EXEC_UPGRADE: &str = "bramble-exec/1";
 
 /// Body of every error response under `/v1/bramble/`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorResponse {
     pub message: String,
     /// The possible matches for an ambiguous task name.
@@ -63,4 +64,12 @@ pub struct ErrorResponse {
     /// Why a test of the new values failed. `force=true` skips the test.
     #[serde(default, rename = "failedTest", skip_serializing_if = "Option::is_none")]
     pub failed_test: Option<String>,
+    /// The remedy with which the message ends.
+    #[serde(default, skip_serializing_if = "Remedy::is_empty")]
+    pub steps: Remedy,
 }
+
+/// The values of settings, by name.
+pub type SettingValues = std::collections::BTreeMap<String, String>;
+/// The IDs of the agents from which each image was removed.
+pub type RemovedImages = std::collections::BTreeMap<String, Vec<String>>;

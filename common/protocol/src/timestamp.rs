@@ -1,23 +1,14 @@
 //! Timestamps in Marathon's format: UTC with millisecond precision and a `Z` suffix.
 
 use bramble_core::model::Time;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
-use time::macros::format_description;
-
 /// Formats a time as `2016-01-02T03:04:05.678Z`.
 pub fn format(time: Time) -> String {
-    let description =
-        format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
-    let datetime = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000)
-        .unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    datetime.format(&description).unwrap_or_default()
+    time.to_timestamp()
 }
 
 /// Parses an RFC 3339 timestamp with any offset. Returns `None` if the text is invalid.
 pub fn parse(text: &str) -> Option<Time> {
-    let datetime = OffsetDateTime::parse(text, &Rfc3339).ok()?;
-    u64::try_from(datetime.unix_timestamp_nanos() / 1_000_000).ok().map(Time)
+    Time::from_timestamp(text)
 }
 
 #[cfg(test)]

@@ -46,10 +46,10 @@ pub struct TaskUsage {
     pub busy_ms: u64,
     /// Excludes memory that the kernel can reclaim immediately.
     pub memory_bytes: u64,
-    /// Processes and threads. Older agents do not report it.
+    /// Processes and threads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pids: Option<u64>,
-    /// Absent on the host network, and from older agents.
+    /// Absent on the host network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<NetworkUsage>,
 }
@@ -74,7 +74,7 @@ pub struct AppTraffic {
     #[serde(default)]
     pub total_ms: u64,
     /// Total time spent on requests, accumulated continuously, including requests that are in
-    /// flight or never got a response. Older gateways do not report it.
+    /// flight or never got a response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "under_way_ms")]
     pub in_flight_ms: Option<u64>,

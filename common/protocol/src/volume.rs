@@ -64,7 +64,7 @@ pub enum VolumeRequest {
     /// The master sends a tar archive with changed files, and empty data once no task uses the volume. The
     /// agent then applies the changes, and sends a [`VolumeOutcome`] frame.
     UpdateFiles,
-    /// Like a read-only `Lend`, for a local copy that later writes do not change. Needs an agent with `level::NODE_LOSS`.
+    /// Like a read-only `Lend`, for a local copy that later writes do not change.
     LendCopy,
 }
 

@@ -406,14 +406,13 @@ fn make_box(args: BoxArgs) -> Result<()> {
 
 fn print_manifest(args: ManifestArgs) -> Result<()> {
     // The default is today's date in UTC, according to the host clock.
-    let date_format = time::macros::format_description!("[year]-[month]-[day]");
     let date = match args.date {
-        None => time::OffsetDateTime::now_utc().date(),
-        Some(text) => time::Date::parse(&text, &date_format).ok().with_context(|| {
+        None => jiff::civil::date(1970, 1, 1).saturating_add(std::time::UNIX_EPOCH.elapsed()?),
+        Some(text) => jiff::civil::Date::strptime("%Y-%m-%d", &text).ok().with_context(|| {
             format!("invalid --date {text:?}: expected a date such as 2026-11-28")
         })?,
     };
-    let date = date.format(&date_format)?;
+    let date = date.to_string();
     if !args.url.contains("://") {
         bail!("invalid --url {:?}: expected a URL such as https://example.org/images", args.url);
     }

@@ -202,8 +202,12 @@ impl Board {
     }
 
     /// Returns the ELF `e_machine` value.
-    pub fn elf_machine(self) -> u64 {
-        if self == Board::X86 { super::elf::MACHINE_X86_64 } else { super::elf::MACHINE_AARCH64 }
+    pub fn elf_machine(self) -> object::Architecture {
+        if self == Board::X86 {
+            object::Architecture::X86_64
+        } else {
+            object::Architecture::Aarch64
+        }
     }
 
     /// Returns the metapackage that depends on the latest kernel.

@@ -168,7 +168,7 @@ fn check_programs(options: &BuildOptions) -> Result<(), DiskError> {
     for (path, flag) in [(&options.bramble, "--bramble"), (&options.init, "--init")] {
         let bytes = fs::read(path).with_context(failed_to("read", path))?;
         let display_path = path.display();
-        let machine = Elf::new(&bytes).and_then(|elf| elf.machine());
+        let machine = Elf::new(&bytes).map(|elf| elf.machine());
         if machine != Ok(options.board.elf_machine()) {
             let (board, cpu) = (options.board.name(), options.board.cpu());
             let text = format!(

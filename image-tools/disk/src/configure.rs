@@ -91,7 +91,8 @@ pub fn change_at<D: Read + Write + Seek>(
     let mut editor = Editor::open(disk, config_partition.bytes().start).with_context(context)?;
     let old = match editor.read(layout::CONFIG_FILE) {
         Ok(bytes) => match bramble_image_format::text::read(&bytes) {
-            Ok(text) => text.into_owned(),
+            // Saving the file must not replace invalid bytes.
+            Ok(_) => bramble_image_format::boot_text::read(&bytes),
             Err(error) => {
                 let file = layout::CONFIG_FILE;
                 return Err(DiskError::Refused(format!("{file} in {name}: {error}")));

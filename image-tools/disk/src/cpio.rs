@@ -2,11 +2,8 @@
 //!
 //! Inode numbers are sequential and all timestamps are zero, so the output is reproducible.
 
-const MODE_FILE: u32 = 0o100_000;
-const MODE_DIRECTORY: u32 = 0o040_000;
-const MODE_DEVICE: u32 = 0o020_000;
-/// Alignment of headers, names and data, in bytes.
-const ALIGN: usize = 4;
+use cpio::newc::{Builder, ModeFileType, trailer};
+use std::io::Write;
 
 /// An in-memory cpio archive builder.
 #[derive(Default)]
@@ -17,45 +14,31 @@ pub struct Archive {
 
 impl Archive {
     pub fn directory(&mut self, path: &str) {
-        self.entry(path, MODE_DIRECTORY | 0o755, &[], (0, 0));
+        self.add(Builder::new(path).mode(0o755).set_mode_file_type(ModeFileType::Directory), &[]);
     }
 
     pub fn file(&mut self, path: &str, mode: u32, data: &[u8]) {
-        self.entry(path, MODE_FILE | mode, data, (0, 0));
+        self.add(Builder::new(path).mode(mode).set_mode_file_type(ModeFileType::Regular), data);
     }
 
     /// Adds a character device. PID 1 only gets a console if the device node already exists.
-    pub fn device(&mut self, path: &str, mode: u32, number: (u32, u32)) {
-        self.entry(path, MODE_DEVICE | mode, &[], number);
+    pub fn device(&mut self, path: &str, mode: u32, (major, minor): (u32, u32)) {
+        let device = Builder::new(path).mode(mode).set_mode_file_type(ModeFileType::Char);
+        self.add(device.rdev_major(major).rdev_minor(minor), &[]);
     }
 
-    pub fn finish(mut self) -> Vec<u8> {
-        self.entries = 0;
-        self.entry("TRAILER!!!", 0, &[], (0, 0));
-        self.bytes
+    pub fn finish(self) -> Vec<u8> {
+        trailer(self.bytes).expect("writing to memory cannot fail")
     }
 
-    fn entry(&mut self, path: &str, mode: u32, data: &[u8], device: (u32, u32)) {
+    fn add(&mut self, entry: Builder, data: &[u8]) {
         self.entries += 1;
         let size = u32::try_from(data.len()).expect("initramfs files are smaller than 4 GiB");
-        let name = u32::try_from(path.len() + 1).expect("paths are shorter than 4 GiB");
-        let links = 1;
-        // inode, mode, uid, gid, nlink, mtime, size, dev major and minor, rdev major and minor,
-        // name length, checksum
-        let fields = [self.entries, mode, 0, 0, links, 0, size, 0, 0, device.0, device.1, name, 0];
-        self.bytes.extend_from_slice(b"070701");
-        for field in fields {
-            self.bytes.extend_from_slice(format!("{field:08x}").as_bytes());
-        }
-        self.bytes.extend_from_slice(path.as_bytes());
-        self.bytes.push(0);
-        self.pad();
-        self.bytes.extend_from_slice(data);
-        self.pad();
-    }
-
-    fn pad(&mut self) {
-        self.bytes.resize(self.bytes.len().next_multiple_of(ALIGN), 0);
+        let mut writer = entry.ino(self.entries).write(&mut self.bytes, size);
+        writer
+            .write_all(data)
+            .and_then(|()| writer.finish())
+            .expect("writing to memory cannot fail");
     }
 }
 
@@ -75,7 +58,7 @@ mod tests {
         archive.file("init", 0o755, &[7; 5001]);
         archive.device("console", 0o600, (5, 1));
         let bytes = archive.finish();
-        assert_eq!(bytes.len() % ALIGN, 0);
+        assert_eq!(bytes.len() % 4, 0);
         let mut reader = Command::new("busybox")
             .args(["cpio", "-itv"])
             .stdin(Stdio::piped())

@@ -67,12 +67,7 @@ pub fn check(preload: &[PathBuf]) -> Result<(), DiskError> {
 fn check_one(archive: &Path) -> Result<(), DiskError> {
     let file = fs::File::open(archive).with_context(failed_to("open", archive))?;
     check_archive(file).map_err(|error| {
-        let mut text = error.to_string();
-        let mut cause = std::error::Error::source(&error);
-        while let Some(next) = cause {
-            text = format!("{text}: {next}");
-            cause = next.source();
-        }
+        let text = bramble_image_format::error_chain::chain(&error);
         let path = archive.display();
         DiskError::Refused(format!(
             "cannot preload {path}: {text}. Use a `docker save` or OCI archive"

@@ -40,9 +40,9 @@ const CA_FILE_BYTES_MAX: usize = 48 << 10;
 /// The file is unreadable or holds no certificate.
 pub fn read_ca_certificates(path: &Path) -> Result<String, DiskError> {
     let bytes = std::fs::read(path).with_context(failed_to("read", path))?;
-    let to_error = |advice| DiskError::Refused(format!("--ca-cert {}: {advice}", path.display()));
-    // Comments around a certificate may be in a legacy encoding.
-    let text = text::read(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
+    let to_error =
+        |advice: &str| DiskError::Refused(format!("--ca-cert {}: {advice}", path.display()));
+    let text = text::read(&bytes).map_err(|error| to_error(&error.to_string()))?;
     let pem = ca_certificates(&text).map_err(to_error)?;
     if pem.len() > CA_FILE_BYTES_MAX {
         return Err(to_error(
@@ -82,7 +82,6 @@ impl Settings {
                  node, or omit it";
             return Err(DiskError::Refused(text.into()));
         }
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         // Preserve Windows line endings for the user's editor.
         let windows = text.contains("\r\n");
         let mut text = unset(&text.replace("\r\n", "\n"), &self.unset)?;

@@ -11,7 +11,6 @@ mod template;
 pub use check::{ca_certificates, mount_name};
 pub use template::TEMPLATE;
 
-use crate::text;
 use read::{Reader, Value};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -177,8 +176,7 @@ impl NodeConfig {
     /// Like [`NodeConfig::parse`], but takes raw bytes in any encoding that text editors commonly
     /// use.
     pub fn read(bytes: &[u8]) -> (NodeConfig, Vec<ConfigWarning>) {
-        let text = text::read(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes));
-        NodeConfig::parse(&text)
+        NodeConfig::parse(&crate::boot_text::read(bytes))
     }
 
     /// Parses the file. Never fails; ignored settings are returned as warnings.

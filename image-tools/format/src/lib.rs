@@ -5,6 +5,7 @@
 //! the node's PID 1 (`init`).
 
 pub mod boot;
+pub mod boot_text;
 pub mod config;
 pub mod control;
 pub mod layout;
@@ -19,8 +20,9 @@ pub use boot::Slot;
 pub use config::NodeConfig;
 pub use release::Release;
 
-/// Decodes text in the encodings that editors use. The source file is included by path, so that
-/// `bramble-init` does not depend on the whole core crate.
+// These source files are included by path, so that `bramble-init` does not depend on the whole core crate.
+#[path = "../../../common/core/src/error_chain.rs"]
+pub mod error_chain;
 #[path = "../../../common/core/src/text.rs"]
 pub mod text;
 #[path = "../../../common/core/src/units.rs"]

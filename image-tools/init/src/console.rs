@@ -50,14 +50,3 @@ pub fn open() {
     let others = names.into_iter().filter_map(|name| open(&format!("/dev/{name}")).ok());
     let _ = OTHER_CONSOLES.set(others.collect());
 }
-
-/// Formats an error and its causes on one line.
-pub fn error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(cause) = next {
-        text += &format!(": {cause}");
-        next = cause.source();
-    }
-    text
-}

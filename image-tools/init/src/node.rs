@@ -3,7 +3,7 @@
 mod requests;
 mod start;
 
-use super::console::{error_chain, log};
+use super::console::log;
 use super::control::PendingRequest;
 use super::disk::Disk;
 use super::events::Events;
@@ -21,6 +21,7 @@ use super::watchdog::Watchdog;
 use super::{bramble, devices, journal, power, self_update};
 use bramble_image_format::Slot;
 use bramble_image_format::config::{Role, Token};
+use bramble_image_format::error_chain::chain;
 use bramble_image_format::layout::{API_PORT_FILE, DATA_DIR, MODULES_FILE};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, kill};
@@ -312,7 +313,7 @@ impl Node {
         if slot == self.slots.running()
             && let Err(error) = self.slots.confirm()
         {
-            return log(&error_chain(&error));
+            return log(&chain(&error));
         }
         let Some(agent) = agent.filter(|_| !self_update::stays_drained()) else {
             return self.clear_self_update();

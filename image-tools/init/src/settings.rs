@@ -6,9 +6,9 @@
 
 use super::console::log;
 use super::fat;
+use bramble_image_format::NodeConfig;
 use bramble_image_format::config::ConfigWarning;
 use bramble_image_format::layout::{BOOTSTRAP_FILE, CONFIG_FILE, IMAGER_FILE};
-use bramble_image_format::{NodeConfig, text};
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
@@ -47,7 +47,7 @@ impl Settings {
                 NodeConfig::read(file_in(&cd, CONFIG_FILE).unwrap_or_default());
             bootstrap_file = file_in(&cd, BOOTSTRAP_FILE).map(<[u8]>::to_vec);
         }
-        let imager = text::read(&imager).unwrap_or_else(|_| String::from_utf8_lossy(&imager));
+        let imager = bramble_image_format::boot_text::read(&imager);
         let ignored_imager_settings = config.add_imager_settings(&imager);
         Settings { config, ignored_settings, ignored_imager_settings, bootstrap_file }
     }

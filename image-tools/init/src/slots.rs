@@ -1,6 +1,6 @@
 //! A node's A/B slots: the running slot, the next boot slot and their releases.
 
-use super::console::{error_chain, log};
+use super::console::log;
 use super::disk::Disk;
 use super::fat;
 use super::sys::ShutdownMode;
@@ -9,10 +9,11 @@ use bramble_image_format::boot::{
     write_autoboot, write_grub, write_tryboot,
 };
 use bramble_image_format::control;
+use bramble_image_format::error_chain::chain;
 use bramble_image_format::layout::{
     AUTOBOOT_FILE, FALLBACK_ARGUMENT, GRUB_ENVIRONMENT_FILE, RELEASE_FILE, SLOT_DIR,
 };
-use bramble_image_format::{Release, Slot, pi_settings, text};
+use bramble_image_format::{Release, Slot, pi_settings};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use std::fs;
 use std::io;
@@ -84,7 +85,7 @@ impl Slots {
             self.default_slot()
         ));
         if let Err(error) = self.confirm() {
-            log(&error_chain(&error));
+            log(&chain(&error));
         }
     }
 
@@ -126,7 +127,7 @@ impl Slots {
         if let (Loader::Pi, Ok(choice)) = (self.loader, self.choice())
             && let Err(error) = self.choose(BootChoice::permanent(choice.slot))
         {
-            log(&error_chain(&error));
+            log(&chain(&error));
         }
     }
 
@@ -236,7 +237,7 @@ impl Slots {
 pub fn carry_over_pi_settings(device: &Path) -> io::Result<()> {
     let read = |path: PathBuf| {
         let bytes = fs::read(path).ok()?;
-        Some(text::read(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned())
+        Some(bramble_image_format::boot_text::read(&bytes))
     };
     let running = Path::new(SLOT_DIR);
     for name in [pi_settings::CONFIG_FILE, pi_settings::CMDLINE_FILE] {
@@ -268,7 +269,7 @@ fn read_release(dir: &Path) -> Option<Release> {
     match Release::parse(&text) {
         Ok(release) => release.files.keys().all(|name| dir.join(name).exists()).then_some(release),
         Err(error) => {
-            log(&format!("{}: {}", dir.display(), error_chain(&error)));
+            log(&format!("{}: {}", dir.display(), chain(&error)));
             None
         }
     }

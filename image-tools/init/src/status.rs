@@ -123,16 +123,15 @@ fn send<T: DeserializeOwned>(method: &str, path: &str) -> io::Result<Option<T>> 
     stream.write_all(request.as_bytes())?;
     let mut response = Vec::new();
     stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response)?;
-    let (head, body) = split(&response).ok_or(io::ErrorKind::InvalidData)?;
-    if head.split_ascii_whitespace().nth(1).is_none_or(|code| code != "200") {
+    let mut headers = [httparse::EMPTY_HEADER; 32];
+    let mut head = httparse::Response::new(&mut headers);
+    let Ok(httparse::Status::Complete(length)) = head.parse(&response) else {
+        return Err(io::ErrorKind::InvalidData.into());
+    };
+    if head.code != Some(200) {
         return Ok(None);
     }
-    Ok(Some(serde_json::from_slice(body)?))
-}
-
-fn split(response: &[u8]) -> Option<(&str, &[u8])> {
-    let end = response.windows(4).position(|window| window == b"\r\n\r\n")?;
-    Some((std::str::from_utf8(&response[..end]).ok()?, &response[end + 4..]))
+    Ok(Some(serde_json::from_slice(&response[length..])?))
 }
 
 /// The node status shown on the console and in `status.txt`.
@@ -322,12 +321,5 @@ mod tests {
         reporter.last_write = Some(now + DEBOUNCE);
         assert!(!reporter.is_due(false, now + WRITE_INTERVAL_MIN));
         assert!(reporter.is_due(false, now + DEBOUNCE + WRITE_INTERVAL_MIN));
-    }
-
-    #[test]
-    fn response_is_split_into_head_and_body() {
-        let (head, body) = split(b"HTTP/1.0 200 OK\r\nA: b\r\n\r\n{}").unwrap();
-        assert_eq!((head.lines().count(), body), (2, &b"{}"[..]));
-        assert!(split(b"HTTP/1.0 200 OK\r\n").is_none());
     }
 }

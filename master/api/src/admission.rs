@@ -1,10 +1,10 @@
 //! Limits on new definitions that depend on the whole cluster. The leader checks them before it
 //! proposes a change.
 
-use super::compat;
 use super::error::ApiError;
 use bramble_core::command::{Command, VolumeChange};
 use bramble_core::model::{AgentId, App, Resources, State, VolumeReports};
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_core::volumes::orphans_named;
 use bramble_protocol::rest::error::FieldError;
 use std::collections::BTreeMap;
@@ -31,7 +31,6 @@ pub(super) fn check(state: &State, command: &Command) -> Result<(), ApiError> {
     let refuse = |path: &str, message: String| {
         Err(ApiError::NotValid { details: vec![FieldError::new(path, message)] })
     };
-    definitions.iter().try_for_each(|app| compat::check_definition(state, app))?;
     if let Some(message) = definitions.iter().find_map(|app| outgrows_node(state, app)) {
         return refuse("/", message);
     }
@@ -82,11 +81,14 @@ pub(super) fn check_orphans(
             "a node has orphaned data of a volume named {name}. Ask an administrator to adopt or delete it"
         )
     };
-    let message = format!(
-        "{} has orphaned data of a volume named {name}. Use it with `bramble volume create {name} --from \
-         '{id}'`, or delete it with `bramble volume rm '{id}'`",
-        state.agent_name(node)
-    );
+    let adopt = Operation::CreateVolume {
+        volume: name.into(),
+        options: [("from".into(), id.to_string())].into(),
+    };
+    let message =
+        Remedy::run("use it", adopt).and_run("or delete it", Operation::remove_volume(id)).after(
+            format_args!("{} has orphaned data of a volume named {name}", state.agent_name(node)),
+        );
     let message = if sees_orphans { message } else { for_others() };
     Err(ApiError::NotValid { details: vec![FieldError::new("/", message)] })
 }

@@ -4,6 +4,7 @@ use super::Api;
 use super::call::RequestContext;
 use bramble_core::alerts::{Alert, AlertKind, AlertSubject, VolumeFacts, derived_alerts};
 use bramble_core::model::{NodeId, State};
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_master::masters::LeaderRoute;
 
 impl Api {
@@ -23,10 +24,18 @@ impl Api {
                 AlertSubject::node(state, &id.agent()).alert(
                     AlertKind::LogDamaged,
                     "its Raft log is damaged, and it is rejoining as a learner",
-                    "wait a few seconds, and check its disk",
+                    Remedy::outside("wait a few seconds, and check its disk"),
                 )
             }));
             alerts.extend(self.clone_alerts(state));
+            for mismatch in self.version_alerts(state) {
+                // Their advice to check the node's power would mislead.
+                let consequences = [AlertKind::NodeDisconnected, AlertKind::NodeUnreachable];
+                alerts.retain(|alert| {
+                    alert.subject != mismatch.subject || !consequences.contains(&alert.kind)
+                });
+                alerts.push(mismatch);
+            }
             let (book, now) = (&leader_state.volumes, self.store.date());
             alerts.extend(book.read(|reports| {
                 VolumeFacts { state, reports, voters: book.voters(), now }.alerts()
@@ -41,7 +50,7 @@ impl Api {
             alerts.push(self.own_subject().alert(
                 AlertKind::Storage,
                 what,
-                "free space on its data disk, or check that disk",
+                Remedy::outside("free space on its data disk, or check that disk"),
             ));
         }
         alerts.sort_by_key(|alert| alert.kind.scope());
@@ -85,7 +94,18 @@ impl Api {
                 _ => Alert::no_quorum(&reason),
             };
         };
-        node.alert(AlertKind::NodeRefused, rejection.reason(), rejection.message())
+        node.alert(AlertKind::NodeRefused, rejection.reason(), rejection.remedy())
+    }
+
+    fn version_alerts(&self, state: &State) -> impl Iterator<Item = Alert> {
+        let refused = self.control_plane.iter().flat_map(|master| master.callers.mismatches());
+        refused.filter(|(id, _)| state.nodes.contains_key(id)).map(|(id, mismatch)| {
+            AlertSubject::node(state, &id.agent()).alert(
+                AlertKind::VersionMismatch,
+                format!("the leader refuses it, because {}", mismatch.problem()),
+                Remedy::outside(mismatch.fix()),
+            )
+        })
     }
 
     fn clone_alerts(&self, state: &State) -> impl Iterator<Item = Alert> {
@@ -99,7 +119,7 @@ impl Api {
                     "another host is using the key of this node ({first}); connections from \
                      {second} are rejected"
                 ),
-                "run `bramble reset-identity` on that host",
+                Remedy::run("on that host", Operation::ResetIdentity),
             )
         })
     }

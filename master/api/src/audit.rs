@@ -78,7 +78,7 @@ impl<'a> AuditGuard<'a> {
         let is_sensitive = if dispatch::is_read(&call.method) {
             endpoint.requirement > Requirement::Own
         } else {
-            endpoint.requirement >= Requirement::Own && !call.query.flag("dryRun", false)
+            endpoint.requirement >= Requirement::Own && !call.query.flag("dryRun")
         };
         let is_recorded =
             is_sensitive && !ROUTINE.iter().any(|routine| routine.name == endpoint.name);

@@ -4,8 +4,9 @@ use super::Api;
 use super::call::RequestContext;
 use super::error::ApiError;
 use super::limits::PROPOSE_TIMEOUT;
-use super::transport::reply::{self, DEPLOYMENT_HEADER, Reply};
+use super::transport::reply::{DEPLOYMENT_HEADER, Reply};
 use super::{admission, audit, authorization, warnings};
+use crate::transport::response::{Respond, Typed};
 use bramble_core::command::{AppChange, Command, Requester};
 use bramble_core::deploy::INSTANCES_PER_COMMAND_MAX;
 use bramble_core::event::Event;
@@ -133,15 +134,11 @@ pub(crate) async fn stay_stopped(
     Ok(())
 }
 
-/// Deletes the data of removed apps if the request has `wipe`. Otherwise the data is retained for a
-/// while.
+/// Deletes the data of removed apps, which is otherwise retained for a while.
 pub(crate) async fn wipe(
     call: &RequestContext,
     removed: impl Fn(&AppId) -> bool,
 ) -> Result<(), ApiError> {
-    if !call.query.flag("wipe", false) {
-        return Ok(());
-    }
     let ids: Vec<InstanceId> = call.api().store.read(|state| {
         let stopping = state.instances.values().filter(|i| removed(&i.app_id)).map(|i| &i.id);
         let retained = state.retained_where(|_, app_id| removed(app_id));
@@ -193,14 +190,24 @@ fn publish_failure(api: &Api, affected: &[AppId], error: &ApiError) {
 
 /// Responds with the started deployment in both the body and a header.
 pub(crate) fn result(status: StatusCode, started: &StartedDeployment) -> Reply {
-    let body = deployment::result(started.version, &started.id);
-    with_header(reply::json(status, &body), started)
+    typed_result(status, started).into_reply(status)
+}
+
+pub(crate) fn typed_result(
+    status: StatusCode,
+    started: &StartedDeployment,
+) -> Typed<deployment::DeploymentResult> {
+    let mut response = Typed::json(status, &deployment::result(started.version, &started.id));
+    response.headers_mut().extend(header_of(started));
+    response
+}
+
+fn header_of(started: &StartedDeployment) -> Option<(http::HeaderName, HeaderValue)> {
+    Some((DEPLOYMENT_HEADER, HeaderValue::from_str(started.id.as_str()).ok()?))
 }
 
 /// Adds the deployment id header to a response.
 pub(crate) fn with_header(mut response: Reply, started: &StartedDeployment) -> Reply {
-    if let Ok(value) = HeaderValue::from_str(started.id.as_str()) {
-        response.headers_mut().insert(DEPLOYMENT_HEADER, value);
-    }
+    response.headers_mut().extend(header_of(started));
     response
 }

@@ -17,7 +17,7 @@ pub(super) fn check(endpoint: &Endpoint, query: &Query) -> Result<(), ApiError> 
         return Ok(());
     } else if endpoint.parameter(PARAMETER).is_none() {
         "this operation does not support dryRun. Omit the parameter to apply the change"
-    } else if !query.flag(PARAMETER, false) {
+    } else if !query.flag(PARAMETER) {
         "invalid dryRun parameter. Use dryRun=true or dryRun=false"
     } else {
         return Ok(());

@@ -36,7 +36,7 @@ pub(crate) fn find(method: &Method, path: &str) -> Option<RouteMatch> {
 }
 
 /// Removes the prefix under which DC/OS' Admin Router serves Marathon or Chronos. The request is then one for the
-/// target, with its permissions, and a leader of an earlier version understands it too.
+/// target, with its permissions.
 pub(crate) fn strip_service_prefix(uri: &Uri) -> Option<(&'static str, Uri)> {
     const MARATHON: &[&str] =
         &["", "ui", "v2", "ping", "metrics", "logging", "help", "api-console"];

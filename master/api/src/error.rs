@@ -10,6 +10,7 @@ use super::transport::reply::{self, Reply};
 use crate::artifact_store::ArtifactError;
 use bramble_core::command::Rejection;
 use bramble_core::model::{AppId, DeploymentId, GroupId, JobName, Time};
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_master::membership::administration::AdministrationError;
 use bramble_master::propose::ProposeError;
 use bramble_master::streams::StreamError;
@@ -62,7 +63,7 @@ pub(crate) enum ApiError {
     PodIdMismatch { path: AppId, own: AppId },
     #[error("Instance '{0}' does not exist")]
     InstanceUnknown(String),
-    #[error("App '{0}' is stopped. Run `bramble scale` to start it")]
+    #[error("App '{0}' is stopped")]
     Stopped(AppId),
     #[error("Job '{0}' not found")]
     JobUnknown(JobName),
@@ -80,7 +81,7 @@ pub(crate) enum ApiError {
     AgentUnknown(String),
     #[error("secret '{0}' does not exist")]
     SecretUnknown(String),
-    #[error("volume '{0}' does not exist. Run `bramble volume ls` to list volumes")]
+    #[error("volume '{0}' does not exist")]
     VolumeUnknown(String),
     /// A volume's state does not allow the request, or its node could not serve it.
     #[error("{0}")]
@@ -183,13 +184,11 @@ pub(crate) enum ApiError {
          operate. Choose another network, or ask an administrator"
     )]
     NetworkDenied { user: String, network: String },
-    #[error(
-        "the role deploy does not allow this: {reasons}. An administrator can allow it with: bramble grant create {group} {grants}"
-    )]
-    NotGranted { reasons: String, group: String, grants: String },
+    #[error("the role deploy does not allow this: {reasons}")]
+    NotGranted { reasons: String, group: String, grants: Vec<String> },
     #[error(
         "the image {name} would get the cluster's own secrets, but a user who is not an administrator \
-         has loaded it. Load it yourself, or run `bramble image rm {name}` to have it pulled"
+         has loaded it"
     )]
     UntrustedImage { name: String },
     #[error(
@@ -201,18 +200,11 @@ pub(crate) enum ApiError {
     NoMetronome,
     #[error("{0}")]
     Forbidden(&'static str),
-    #[error(
-        "not all masters support users yet. Check their versions with `bramble status`; \
-         after an upgrade, the rollback period (update-grace) must also expire"
-    )]
-    UsersUnsupported,
     #[error("{0} require all masters to be upgraded and the update-grace period to expire")]
     UpgradeFirst(&'static str),
     #[error("the cluster already has users. Log in as one of them")]
     HasUsers,
-    #[error(
-        "{user} already has a token named {name}, which may be in use. Choose another name, or revoke it first with `bramble user rm-token {user} {name}`"
-    )]
+    #[error("{user} already has a token named {name}, which may be in use")]
     TokenExists { user: String, name: String },
     #[error(
         "this endpoint is only available on the node itself. Use its local socket or \
@@ -254,20 +246,50 @@ pub(crate) enum ApiError {
     Vault(VaultError),
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    #[error(
-        "image {name} is in use by {app}. Remove the app first, or use force (`images rm \
-         --force`)"
-    )]
+    #[error("image {name} is in use by {app}")]
     ImageInUse { name: String, app: AppId },
-    #[error(
-        "{name} has been unreachable for {seconds} s. Try again when it reconnects, or see `bramble node replace --help` if it is lost"
-    )]
+    #[error("{name} has been unreachable for {seconds} s")]
     AgentUnreachable { name: String, seconds: u64 },
     #[error(transparent)]
     Stream(#[from] StreamError),
+    #[error("{0}")]
+    WithRemedy(Box<ApiError>, Remedy),
 }
 
 impl ApiError {
+    pub(crate) fn with_remedy(self, remedy: Remedy) -> Self {
+        Self::WithRemedy(self.into(), remedy)
+    }
+
+    fn remedy(&self) -> Option<Remedy> {
+        Some(match self {
+            Self::WithRemedy(_, remedy) => remedy.clone(),
+            Self::Stopped(app) => {
+                Remedy::run("start it", Operation::Start { app: app.to_string() })
+            }
+            Self::VolumeUnknown(_) => Remedy::run("list the volumes", Operation::ListVolumes),
+            Self::NotGranted { group, grants, .. } => Remedy::run(
+                "an administrator can allow it",
+                Operation::Grant { group: group.clone(), grants: grants.clone() },
+            ),
+            Self::UntrustedImage { name } => Remedy::run("load it yourself", Operation::LoadImage)
+                .and_run(
+                    "or have it pulled",
+                    Operation::RemoveImage { image: name.clone(), force: false },
+                ),
+            Self::TokenExists { user, name } => Remedy::run(
+                "choose another name, or revoke it first",
+                Operation::RemoveToken { user: user.clone(), token: name.clone(), derived: false },
+            ),
+            Self::ImageInUse { name, .. } => Remedy::run(
+                "remove the app first, or use force",
+                Operation::RemoveImage { image: name.clone(), force: true },
+            ),
+            Self::AgentUnreachable { name, .. } => Remedy::outside("try again when it reconnects")
+                .and_run("if it is lost", Operation::replace_node(name)),
+            _ => return None,
+        })
+    }
     pub(crate) fn status(&self) -> StatusCode {
         use ApiError as E;
         match self {
@@ -325,8 +347,7 @@ impl ApiError {
             | E::NodeOnly
             | E::SocketOnly
             | E::ForeignOrigin { .. } => StatusCode::FORBIDDEN,
-            E::UsersUnsupported
-            | E::UpgradeFirst(_)
+            E::UpgradeFirst(_)
             | E::HasUsers
             | E::TokenExists { .. }
             | E::Ambiguous { .. }
@@ -347,6 +368,7 @@ impl ApiError {
             | E::ProposeTimeout
             | E::AgentTimeout => StatusCode::SERVICE_UNAVAILABLE,
             E::Docker(status, _) => *status,
+            E::WithRemedy(error, _) => error.status(),
             E::Artifact(error) => artifact_status(error),
             E::Administration(error) => administration_status(error),
             E::Vault(_) | E::Backup(_) => StatusCode::INTERNAL_SERVER_ERROR,
@@ -370,7 +392,15 @@ impl ApiError {
     pub(crate) fn message(&self) -> String {
         match self {
             ApiError::Propose(ProposeError::Rejected(rejection)) => rejection_message(rejection),
-            other => other.to_string(),
+            other => other.remedy().map_or_else(|| other.to_string(), |remedy| remedy.after(other)),
+        }
+    }
+
+    fn body(&self) -> ErrorResponse {
+        ErrorResponse {
+            message: self.message(),
+            steps: self.remedy().unwrap_or_default(),
+            ..<_>::default()
         }
     }
 
@@ -397,17 +427,13 @@ impl ApiError {
             }
             ApiError::Ambiguous { candidates, .. } => reply::json(
                 status,
-                &ErrorResponse {
-                    message: self.message(),
-                    candidates: candidates.clone(),
-                    failed_test: None,
-                },
+                &ErrorResponse { candidates: candidates.clone(), ..self.body() },
             ),
-            ApiError::TestFailed(reason) => {
-                let (message, failed_test) = (self.message(), Some(reason.clone()));
-                reply::json(status, &ErrorResponse { message, candidates: Vec::new(), failed_test })
-            }
-            _ => reply::json(status, &ErrorBody::message(self.message())),
+            ApiError::TestFailed(reason) => reply::json(
+                status,
+                &ErrorResponse { failed_test: Some(reason.clone()), ..self.body() },
+            ),
+            _ => reply::json(status, &self.body()),
         };
         match self {
             ApiError::UpgradeNeeded(protocol) => {

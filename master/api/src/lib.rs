@@ -12,7 +12,6 @@ mod audit;
 mod authorization;
 mod call;
 mod change;
-mod compat;
 mod dispatch;
 mod docker;
 mod dry_run;

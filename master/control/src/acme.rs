@@ -116,12 +116,14 @@ impl Acme {
             };
             let problem = problems::find(host, served, orders, date);
             let period = served.pem.as_ref().ok().and_then(|pem| validity(pem.expose()));
+            let steps = problem.as_ref().and_then(|problem| problem.remedy.clone());
             HostCertificate {
                 host: host.clone(),
                 origin: origin.into(),
                 secret,
                 valid_until: period.map(|(_, until)| timestamp::format(certificate::time(until))),
-                remedy: problem.as_ref().and_then(|problem| problem.remedy.clone()),
+                remedy: steps.as_ref().map(ToString::to_string),
+                steps: steps.unwrap_or_default(),
                 problem: problem.map(|problem| problem.what),
             }
         };

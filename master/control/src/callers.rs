@@ -5,6 +5,7 @@
 //! both incarnations respond, the node's disk has been cloned. The clone must not act for the node,
 //! because two voters with the same key would vote twice.
 
+use bramble_core::level::{VersionMismatch, check_window};
 use bramble_core::model::NodeId;
 use bramble_net::CloseReason;
 use bramble_protocol::native::CloneView;
@@ -34,6 +35,8 @@ pub struct Callers {
     clones: Mutex<BTreeMap<NodeId, Clone>>,
     /// The latest accepted incarnation of each node. It outlives the node's links.
     incarnations: Mutex<BTreeMap<NodeId, u64>>,
+    /// The nodes whose last handshake was from a release outside the window, with that process's incarnation.
+    mismatches: Mutex<BTreeMap<NodeId, (u64, VersionMismatch)>>,
 }
 
 struct Caller {
@@ -60,6 +63,40 @@ impl Callers {
         if callers.len() < LINKS_MAX {
             callers.push(Caller { connection: connection.clone(), incarnation: 0 });
         }
+    }
+
+    /// Checks the level in a node's handshake, and remembers the result.
+    ///
+    /// # Errors
+    /// Its release does not work with this one.
+    pub fn check_level(
+        &self,
+        node: &NodeId,
+        incarnation: u64,
+        level: u32,
+    ) -> Result<(), VersionMismatch> {
+        let result = check_window(level);
+        let mut mismatches = self.mismatches.lock();
+        match result {
+            Ok(()) => drop(mismatches.remove(node)),
+            Err(mismatch) => {
+                if mismatches.insert(node.clone(), (incarnation, mismatch)).is_none() {
+                    tracing::warn!(%node, "node refused, because {mismatch}");
+                }
+            }
+        }
+        result
+    }
+
+    /// Returns why a process was refused. A master's requests have no level, unlike its responses.
+    pub fn mismatch_of(&self, node: &NodeId, incarnation: u64) -> Option<VersionMismatch> {
+        let (refused, mismatch) = *self.mismatches.lock().get(node)?;
+        (refused == incarnation).then_some(mismatch)
+    }
+
+    pub fn mismatches(&self) -> BTreeMap<NodeId, VersionMismatch> {
+        let mismatches = self.mismatches.lock();
+        mismatches.iter().map(|(node, (_, mismatch))| (node.clone(), *mismatch)).collect()
     }
 
     /// Closes every link of a node.

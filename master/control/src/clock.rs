@@ -177,17 +177,13 @@ impl ClusterClock {
         self.inner.lock().advance_to(applied);
     }
 
-    /// `can_skip` says whether the cluster's feature level lets the leader close a long gap later.
-    pub(crate) fn become_leader(&self, can_skip: bool) {
+    /// A long gap is left to the leader, which closes it without firing timers.
+    pub(crate) fn become_leader(&self) {
         let mut inner = self.inner.lock();
         let DateEstimate { date, confidence } = inner.estimate(self.wall.read());
         let is_new = inner.time.base.is_zero();
-        let is_sole_clock = inner.role == Role::Starting && inner.peers.is_empty();
         let is_outage = date.since_ms(inner.time.now()) <= OUTAGE_MAX_MS;
-        if is_new
-            || (is_outage && confidence != Confidence::Disputed)
-            || (is_sole_clock && !can_skip)
-        {
+        if is_new || (is_outage && confidence != Confidence::Disputed) {
             inner.advance_to(date);
         }
         inner.role = Role::Leader;
@@ -220,7 +216,7 @@ mod tests {
         let shown = wall_ms.clone();
         let clock =
             ClusterClock::new(WallClock::new(move || Time(shown.load(Ordering::SeqCst))), Time(0));
-        clock.become_leader(false);
+        clock.become_leader();
         assert_eq!(clock.now(), TODAY);
         for jump in [TODAY.0 + 73 * YEAR_MS, TODAY.0 - DAY_MS, u64::MAX] {
             let before = clock.now();
@@ -238,14 +234,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_new_leader_counts_only_a_short_outage_as_elapsed() {
         let (hour, years) = (TODAY.plus_ms(3_600_000), TODAY.plus_ms(9 * YEAR_MS));
-        for (wall, can_skip, expected) in [
-            (hour, true, hour),
-            (years, true, TODAY),
-            (years, false, years),
-            (Time(0), true, TODAY),
-        ] {
+        for (wall, expected) in [(hour, hour), (years, TODAY), (Time(0), TODAY)] {
             let clock = clock(wall, TODAY);
-            clock.become_leader(can_skip);
+            clock.become_leader();
             assert_eq!(clock.now(), expected, "{wall:?}");
         }
     }
@@ -254,11 +245,11 @@ mod tests {
     async fn a_master_with_a_wrong_clock_has_the_right_time_as_follower_and_as_leader() {
         for wall in [TODAY.plus_ms(73 * YEAR_MS), date::EARLIEST_DATE, Time(0)] {
             let (leader, follower) = (clock(TODAY, TODAY), clock(wall, Time(7)));
-            leader.become_leader(true);
+            leader.become_leader();
             follower.receive(&NodeId::new("a"), leader.report());
             advance(Duration::from_secs(10)).await;
             assert_eq!(follower.moment(), TODAY.plus_ms(10_000).into());
-            follower.become_leader(true);
+            follower.become_leader();
             assert_eq!(follower.moment(), TODAY.plus_ms(10_000).into());
         }
     }

@@ -6,6 +6,7 @@ use crate::streams::StreamError;
 use bramble_core::alerts::{Alert, AlertKind, AlertSubject};
 use bramble_core::deploy::{CopyPurpose, ImagePull, MissingCopy, last_copies, missing_copies};
 use bramble_core::model::{AgentId, State};
+use bramble_core::remedy::Remedy;
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::settings::SPARE_IMAGES;
 use std::time::Duration;
@@ -71,7 +72,11 @@ fn alert(copy: &MissingCopy, CopyError { node, reason, .. }: &CopyError) -> Opti
         _ => return None,
     };
     let remedy = format!("free disk space on {node}, or provide the image for its architecture");
-    Some(AlertSubject::Image(copy.image.name()).alert(AlertKind::ImageSingleCopy, what, remedy))
+    Some(AlertSubject::Image(copy.image.name()).alert(
+        AlertKind::ImageSingleCopy,
+        what,
+        Remedy::outside(remedy),
+    ))
 }
 
 /// Tries the candidates in order. With `repeats`, that includes those that have just failed.

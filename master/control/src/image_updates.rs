@@ -4,11 +4,11 @@ use crate::leader::{Leader, LeaderError};
 use bramble_compose::missing_image_volumes;
 use bramble_core::command::{AppChange, Command};
 use bramble_core::deploy::{ImagePull, image_pulls};
-use bramble_core::level;
 use bramble_core::model::{
     AgentId, App, AppId, DeploymentId, ImageUpdate, ImageUpdates, Snapshot, SnapshotId, State,
     UPDATE_ROLLBACK_MS, UpdateWatch, VolumeFormat, VolumeId, pinned_reference, qualified_name,
 };
+use bramble_core::remedy::Operation;
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::native::{PullPolicy, PullRequest, ResolvedImage};
 use bramble_protocol::rest::app::canonical;
@@ -43,8 +43,8 @@ pub enum UpdateError {
     )]
     NewVolume { app: AppId, path: String },
     #[error(
-        "{app} could not start again, because {node} is drained. Nothing was updated. Run \
-         `bramble node undrain {node}` first"
+        "{app} could not start again, because {node} is drained. Nothing was updated. Run `{}` first",
+        Operation::Undrain { node: node.clone() }
     )]
     Drained { app: AppId, node: String },
 }
@@ -192,14 +192,13 @@ fn login_secret(state: &State, image: &str) -> Option<String> {
         .find_map(|pull| pull.login_secret)
 }
 
-/// Returns the agents that can inspect images, first those that run this one.
+/// Sorts the agents, first those that run this image.
 fn likely_holders(state: &State, image: &str, mut agents: Vec<AgentId>) -> Vec<AgentId> {
     let name = qualified_name(image);
     let users = state.apps.values().filter(|record| record.app.images().any(|used| used == name));
     let tasks =
         users.flat_map(|record| state.instances_of(&record.app.id)).filter_map(|i| i.task.as_ref());
     let running: Vec<&AgentId> = tasks.map(|task| &task.agent_id).collect();
-    agents.retain(|id| state.agent_supports(id, level::DOCKER_LIFECYCLE));
     agents.sort_by_cached_key(|id| !running.contains(&id));
     agents
 }
@@ -302,9 +301,7 @@ pub async fn prepare(
         previous: updated.version,
         digests: updated.image_digests.clone(),
         snapshots,
-        watch: watch
-            .filter(|_| leader.store.read(|state| state.supports(level::PROJECTS)))
-            .cloned(),
+        watch: watch.cloned(),
     };
     record(leader, &updated.id, ImageUpdates { last: Some(update.clone()), ..<_>::default() })
         .await?;

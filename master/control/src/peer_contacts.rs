@@ -8,6 +8,6 @@ pub trait PeerContacts: Send + Sync + 'static {
     /// Returns when a master last responded.
     fn last_contact(&self, node: &NodeId) -> Option<Instant>;
 
-    /// Returns a master's feature level, or 0 if it has not responded or predates feature levels.
+    /// Returns a master's feature level, or 0 if it has not responded.
     fn level(&self, node: &NodeId) -> u32;
 }

@@ -4,7 +4,6 @@ use crate::leader::{Leader, LeaderError};
 use crate::settings::Settings;
 use crate::streams::StreamError;
 use crate::vault::{Vault, VaultError};
-use bramble_core::level;
 use bramble_core::model::{ClusterSettings, State};
 use bramble_protocol::message::{RegistryAccess, StreamRequest};
 use bramble_protocol::settings::{REGISTRY_MIRRORS, REGISTRY_NO_PROXY, REGISTRY_PROXY};
@@ -64,11 +63,7 @@ pub async fn check(
     access: &RegistryAccess,
     server: String,
 ) -> Result<(), CheckError> {
-    let trusted = leader.streams.trusted();
-    let agent = leader
-        .store
-        .read(|state| trusted.into_iter().find(|id| state.agent_supports(id, level::REGISTRIES)));
-    let agent = agent.ok_or(CheckError::NoAgent)?;
+    let agent = leader.streams.trusted().into_iter().next().ok_or(CheckError::NoAgent)?;
     let silence = format!("{server} did not respond within {} seconds", CHECK_TIMEOUT.as_secs());
     let request = StreamRequest::CheckRegistry { server, access: Box::new(access.clone()) };
     let reason = match tokio::time::timeout(CHECK_TIMEOUT, leader.open(&agent, request)).await {

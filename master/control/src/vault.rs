@@ -9,6 +9,7 @@
 use crate::propose::{Propose, ProposeError};
 use crate::store::Store;
 use bramble_core::command::{Command, Rejection};
+use bramble_core::level::Gate;
 use bramble_core::model::{DataKey, NodeId, Sealed, SecretRecord, State};
 use bramble_io::{SealError, SealingKey};
 use bramble_net::NodeKey;
@@ -140,7 +141,7 @@ impl Vault {
     async fn put_once(&self, name: &str, value: &Secret) -> Result<(), VaultError> {
         let (key_id, value) = self.seal_secret(name, value).await?;
         let is_internal = bramble_protocol::is_admin_secret(name)
-            && self.store.read(|state| state.supports(bramble_core::level::INTERNAL_SECRETS));
+            && self.store.read(|state| state.supports(Gate::InternalSecrets));
         let command = Command::PutSecret { name: name.into(), key_id, value, is_internal };
         self.propose.propose(command).await?;
         Ok(())

@@ -249,7 +249,7 @@ fn of_other(context: &Context<'_>, alert: &Alert) -> Message {
         AlertKind::JobPending => html! { (t.no_suitable_node()) },
         AlertKind::FrequentElections => html! { (t.leader_changes_remedy()) br; (what) },
         AlertKind::VolumeDegraded => html! { (t.lacks_copy_detail()) br; (what) },
-        _ => html! { (what) br; (untranslated(&alert.remedy)) },
+        _ => html! { (what) br; (untranslated(&alert.remedy.to_string())) },
     };
     Message { tone, title, detail, action }
 }

@@ -79,11 +79,7 @@ pub fn pending(t: Language, reason: &Reason) -> String {
             t.sharer_unschedulable(sharer)
         }
         Reason::Volume { conflict: VolumeConflict::NoBtrfs { .. }, .. } => t.no_btrfs().into(),
-        Reason::Volume { conflict: VolumeConflict::Unsupported, .. }
-        | Reason::JobsUnsupported { .. }
-        | Reason::Affinity { conflict: AffinityConflict::Unsupported, .. }
-        | Reason::KvUnsupported { .. }
-        | Reason::NetworksUnsupported { .. } => t.node_outdated().into(),
+        Reason::Volume { conflict: VolumeConflict::Unregistered, .. } => t.node_outdated().into(),
         Reason::Affinity { conflict: AffinityConflict::Without(app), .. } => {
             t.followed_app_absent(app)
         }

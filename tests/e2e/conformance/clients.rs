@@ -75,7 +75,7 @@ fn a_remote_client_uses_basic_auth() {
     let mut node = Node::builder().prepare();
     node.connect("10.97.0.1/24");
     node.up();
-    let added = node.bramble_with_input(&["user", "add", "joe", "operate"], b"joe-password");
+    let added = node.bramble_with_input(&["user", "create", "joe", "operate"], b"joe-password");
     assert!(added.status.success(), "{added:?}");
     client.run_at(&node, "apps.py", "http://joe:joe-password@10.97.0.1:8080");
 }

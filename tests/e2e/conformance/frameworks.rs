@@ -13,7 +13,7 @@ fn toil_runs_a_workflow_in_its_own_executor() {
     std::fs::create_dir(&jobs).unwrap();
     let (read_only, writable) =
         (format!("--mount={}:ro", installation.display()), format!("--mount={}", jobs.display()));
-    node.succeeds(&["roles", "set", "toil", &read_only, &writable]);
+    node.succeeds(&["role", "set", "toil", &read_only, &writable]);
     let mut toil = client.command(&node, "workflow.py");
     toil.arg(jobs.join("store")).env("TOIL_CHECK_ENV", "True").env("HOME", &jobs);
     toil.args([
@@ -39,7 +39,7 @@ fn task_processing_runs_containers_and_reads_their_logs() {
 fn avmesos_logs_in_from_another_address() {
     let (client, node) = start(Client::mesos);
     node.connect("10.97.0.1/24");
-    let added = node.bramble_with_input(&["user", "add", "joe", "operate"], b"long-password");
+    let added = node.bramble_with_input(&["user", "create", "joe", "operate"], b"long-password");
     assert!(added.status.success(), "{added:?}");
     client.run_at(&node, "av.py", "http://10.97.0.1:8080");
     assert_eq!(node.get("/frameworks")["completed_frameworks"][0]["principal"], "joe");

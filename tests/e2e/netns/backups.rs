@@ -38,7 +38,7 @@ fn a_new_leader_repeats_an_interrupted_backup_and_prevents_a_restore_beside_it()
     ];
     node.succeeds(
         &[
-            &["backups", "schedule", "--pause", "--restic-image", "restic"],
+            &["backup", "schedule", "--pause", "--restic-image", "restic"],
             &repository[..],
             &passphrase,
         ]
@@ -51,7 +51,7 @@ fn a_new_leader_repeats_an_interrupted_backup_and_prevents_a_restore_beside_it()
         "until [ -e data/may-stop ]; do sleep 0.1; done; rm data/may-stop; echo second > data/file",
     );
     let data = node.data_dir().join("volumes").join(node.volume("db")["id"].as_str().unwrap());
-    let command = node.command(&["backups", "run"]);
+    let command = node.command(&["backup", "run"]);
     let backup = std::thread::spawn(|| succeed(command));
     cluster.wait_for("the pause", || {
         (node.volume("db")["operation"]["tasksStopped"] == true).then_some(())
@@ -68,7 +68,9 @@ fn a_new_leader_repeats_an_interrupted_backup_and_prevents_a_restore_beside_it()
     node.succeeds(&[&["restore", "--volume", "db"], &passphrase[..]].concat());
     assert_eq!(node.shell("app", "cat data/file"), "second\n");
 
-    node.succeeds(&[&["backup", "--all", text(&saved), "--live"], &passphrase[..]].concat());
+    node.succeeds(
+        &[&["backup", "create", "--all", text(&saved), "--live"], &passphrase[..]].concat(),
+    );
     cluster.lab.node_mut(3).up();
     let error = cluster
         .lab

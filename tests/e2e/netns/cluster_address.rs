@@ -283,7 +283,7 @@ fn the_address_serves_https_and_is_never_a_node_address() {
     let cluster = form();
     deploy(&cluster);
     let master = cluster.lab.node(0);
-    master.succeeds(&["user", "add", "joe", "operate", "--no-password"]);
+    master.succeeds(&["user", "create", "joe", "operate", "--no-password"]);
     let token = master.succeeds(&["user", "token", "joe", "test"]);
     let ca = master.root().join("ca.pem");
     fs::write(&ca, master.succeeds(&["ca"])).expect("the file is written");

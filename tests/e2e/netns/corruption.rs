@@ -74,7 +74,7 @@ fn damage(path: &Path, kind: Damage, rng: &mut StdRng) -> usize {
 fn populated_cluster(masters: usize, marker: &str) -> Cluster {
     let cluster = Cluster::form_with_hosts(hosts(masters, 0), masters);
     let node = cluster.lab.node(0);
-    assert!(node.bramble_with_input(&["secret", "put", "password"], b"secret").status.success());
+    assert!(node.bramble_with_input(&["secret", "create", "password"], b"secret").status.success());
     node.load(&BusyboxImage::new(IMAGE, &["sleep", marker]));
     let menu = json!({"id": "menu", "cpus": 0.1, "mem": 16, "instances": masters,
         "constraints": [["hostname", "UNIQUE"]], "container": {"docker": {"image": IMAGE}},
@@ -92,7 +92,7 @@ fn populated_cluster(masters: usize, marker: &str) -> Cluster {
 fn has_replicated(node: &Node, text: &str) -> bool {
     let path = node.root().join("state.backup");
     let _absent = std::fs::remove_file(&path);
-    node.bramble(&["backup", "--unencrypted", &path.display().to_string()]);
+    node.bramble(&["backup", "create", "--unencrypted", &path.display().to_string()]);
     let bytes = std::fs::read(path).unwrap_or_default();
     bytes.windows(text.len()).any(|window| window == text.as_bytes())
 }

@@ -6,6 +6,7 @@
 //! the one before. To write an archive with the previous release, run the test of the newest format's
 //! snapshot with `BRAMBLE_FORMAT=FILE`.
 
+mod early_projects;
 mod fifth;
 mod fourth;
 mod third;
@@ -13,8 +14,8 @@ mod whole_state;
 
 use crate::netns::cluster::{Cluster, hosts};
 use bramble_tests::{
-    BusyboxImage, Release, e2e, eventually, repository_path, require_btrfs, require_programs,
-    require_root,
+    BusyboxImage, e2e, eventually, previous_release, repository_path, require_btrfs,
+    require_programs, require_root,
 };
 use serde_json::{Value, json};
 use std::path::Path;
@@ -40,7 +41,7 @@ fn new_cluster(format: u32) -> Cluster {
     Cluster::of(hosts(MASTERS, usize::from(format >= 5)), VOTERS)
 }
 
-fn unpack(format: u32) -> TempDir {
+fn unpack(format: impl std::fmt::Display) -> TempDir {
     require_root();
     require_programs(&["xz"]);
     let archive = repository_path(&format!("tests/e2e/netns/format/{format}.tar.xz"));
@@ -73,7 +74,8 @@ fn stateful_app() -> Value {
 
 fn populate(cluster: &Cluster) {
     let node = cluster.lab.node(0);
-    let output = node.bramble_with_input(&["secret", "put", "prod/password"], PASSWORD.as_bytes());
+    let output =
+        node.bramble_with_input(&["secret", "create", "prod/password"], PASSWORD.as_bytes());
     assert!(output.status.success(), "{output:?}");
     node.load(&fourth::with_restic(BusyboxImage::new(IMAGE, &["sleep", "100000"])));
     let menu = json!({
@@ -112,7 +114,7 @@ fn write_entries(cluster: &Cluster, entries: std::ops::Range<usize>) {
 fn populate_users_and_jobs(cluster: &Cluster, files: &Path) {
     let node = cluster.lab.node(0);
     for (name, role) in [("ann", "admin"), ("joe", "operate:/shop")] {
-        stdout_of(node.bramble_with_input(&["user", "add", name, role], PASSWORD.as_bytes()));
+        stdout_of(node.bramble_with_input(&["user", "create", name, role], PASSWORD.as_bytes()));
     }
     let token = stdout_of(node.bramble(&["user", "token", "joe", "ci"]));
     std::fs::write(files.join(TOKEN_FILE), token.trim()).expect("the token can be written");
@@ -125,7 +127,7 @@ fn populate_users_and_jobs(cluster: &Cluster, files: &Path) {
         (node.get("/v1/bramble/jobs/report")["successes"] == 1).then_some(())
     });
     std::fs::write(files.join(PASSPHRASE_FILE), PASSWORD).expect("the passphrase can be written");
-    let mut backup = node.command(&["backup"]);
+    let mut backup = node.command(&["backup", "create"]);
     backup.arg(files.join(BACKUP_FILE)).arg("--passphrase-file").arg(files.join(PASSPHRASE_FILE));
     stdout_of(backup.output().expect("bramble backup runs"));
 }
@@ -184,7 +186,7 @@ fn check_tasks(cluster: &Cluster, volume_count: usize) {
 }
 
 fn write_release_fixture(to: &str) {
-    let binary = Release::Previous.binary();
+    let binary = previous_release();
     let all = tempfile::tempdir().expect("a directory can be made");
     let _host_files = fourth::HostFiles::mount(all.path());
     let mut cluster = new_cluster(NEWEST);
@@ -230,6 +232,7 @@ fn start_on(format: u32, files: &Path) -> Cluster {
     for host in cluster.lab.all_hosts() {
         let node = cluster.lab.node(host);
         copy(&files.join(&node.name), &node.data_dir());
+        cluster.lab.node_mut(host).set_env("BRAMBLE_UPDATE_GRACE", "1s");
     }
     cluster.lab.start(cluster.lab.all_hosts());
     cluster.wait_healthy();
@@ -261,6 +264,7 @@ fn data_directories_of_format_3_open() {
     third::check_definitions(&cluster);
     check_users_and_jobs(&cluster, files.path());
     check_tasks(&cluster, 3);
+    third::check_first_up(&cluster, files.path());
     third::check_tasks(&cluster, files.path());
 }
 
@@ -393,4 +397,11 @@ fn restore_and_check(format: u32) -> Cluster {
     check_definitions(&cluster);
     check_users_and_jobs(&cluster, files.path());
     cluster
+}
+
+fn wait_for_level(node: &bramble_tests::Node) {
+    eventually("the new feature level", || {
+        let agents = node.try_api("GET", "/v1/bramble/agents", None)?.json();
+        (agents[0]["featureLevel"] == bramble_core::level::LEVEL).then_some(())
+    });
 }

@@ -36,7 +36,7 @@ impl Frameworks {
             format!("--mount={}:ro", client.path("").display()),
             format!("--mount={}", directory.display()),
         ];
-        node.succeeds(&["roles", "set", "toil", &mounts[0], &mounts[1]]);
+        node.succeeds(&["role", "set", "toil", &mounts[0], &mounts[1]]);
         let (mut pymesos, mut toil) =
             (client.command(node, "long_pymesos.py"), client.command(node, "long_toil.py"));
         pymesos.arg(&directory).args(gates);
@@ -221,7 +221,7 @@ fn an_acknowledged_update_survives_the_loss_of_power() {
         cluster
             .lab
             .node(0)
-            .bramble(&["rm-node", "agent1", "--force", "--yes"])
+            .bramble(&["node", "rm", "agent1", "--force", "--yes"])
             .status
             .success()
             .then_some(())

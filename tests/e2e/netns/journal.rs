@@ -107,7 +107,7 @@ fn logs_span_restarts_updates_and_nodes() {
     assert_eq!(logs(&["--since", "1h", "-n", "2"]), "up\nmoved\n");
     assert_eq!(logs(&["--grep", "INDEX"]), "Index corrupt\n");
     assert_eq!(logs(&["--until", "1h"]), "");
-    assert_eq!(logs(&[]), "moved\n");
+    assert_eq!(logs(&[]), logs(&["--since", "1h"]));
     node.succeeds(&["stop", "web"]);
     assert!(follower.wait().unwrap().success());
     node.succeeds(&["rm", "web", "--wait"]);
@@ -145,6 +145,8 @@ fn a_browser_shows_what_happened_during_the_night() {
         std::fs::read_to_string(&saved).ok()?.find("the last backup failed")
     });
     drop(server);
+    // Within a night, the kernel would have written the tasks' output.
+    sh(&node.data_dir(), "sync -f .");
     (0..2).for_each(|host| cluster.lab.power_off(host));
     (0..2).for_each(|host| cluster.lab.power_on(host));
     cluster.wait_healthy();

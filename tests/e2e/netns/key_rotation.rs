@@ -2,7 +2,7 @@
 
 use crate::netns::cluster::{Cluster, hosts, sleep_app};
 use bramble_tests::lab::Host;
-use bramble_tests::{Node, OBSERVATION_PERIOD, Release, e2e, eventually, throughout};
+use bramble_tests::{Node, OBSERVATION_PERIOD, e2e, eventually, previous_release, throughout};
 
 fn outdated(node: &Node) -> Vec<String> {
     let alerts = String::from_utf8(node.bramble(&["doctor"]).stdout).unwrap();
@@ -58,12 +58,12 @@ fn a_rotation_stops_no_task_and_an_offline_agent_follows_later() {
 }
 
 /// The agent knows neither the new master's key nor its CA.
-fn restore_elsewhere(agent_release: Option<Release>) {
+fn restore_elsewhere(agent_release: Option<std::path::PathBuf>) {
     let mut plans = hosts(1, 1);
     plans.push(Host::new("new", "up"));
     let mut cluster = Cluster::of(plans, 1);
     if let Some(release) = agent_release {
-        cluster.lab.node_mut(1).set_program(&release.binary());
+        cluster.lab.node_mut(1).set_program(&release);
     }
     cluster.start_some(2);
     add_user_and_secret(&cluster);
@@ -115,13 +115,13 @@ fn an_agent_follows_a_restored_master_and_refuses_the_lost_one() {
 
 #[e2e(ci, slots = 2)]
 fn an_agent_of_the_previous_release_follows_a_restored_master() {
-    restore_elsewhere(Some(Release::Previous));
+    restore_elsewhere(Some(previous_release()));
 }
 
 #[e2e(full, slots = 2)]
 fn an_agent_of_the_previous_release_is_listed_if_it_has_just_lost_power() {
     let mut cluster = Cluster::of(hosts(1, 1), 1);
-    cluster.lab.node_mut(1).set_program(&Release::Previous.binary());
+    cluster.lab.node_mut(1).set_program(&previous_release());
     cluster.start_some(2);
     cluster.lab.power_off(1);
     let report = cluster.lab.node(0).succeeds(&["key", "rotate"]);

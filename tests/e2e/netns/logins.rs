@@ -14,7 +14,7 @@ fn a_new_token_works_at_once_and_its_streams_end_with_it() {
     let cluster = Cluster::form(3, 1);
     let leader = cluster.leader();
     let (root, follower) = (cluster.lab.node(leader), (leader + 1) % 3);
-    root.succeeds(&["user", "add", "joe", "operate", "--no-password"]);
+    root.succeeds(&["user", "create", "joe", "operate", "--no-password"]);
     cluster.write(&[leader], "POST", "/v2/apps", &sleep_app("web", MARK, 1));
     root.running("web", 1);
     let curl = |host: usize, token: &str, path: &str| {
@@ -67,7 +67,7 @@ fn a_login_covers_all_nodes_of_its_cluster() {
     let mut cluster = Cluster::of(plans, 1);
     cluster.start_some(3);
     let add_user = |cluster: &Cluster, host: usize| {
-        let arguments = ["user", "add", "joe", "operate:/shop"];
+        let arguments = ["user", "create", "joe", "operate:/shop"];
         let added = || cluster.lab.node(host).bramble_with_input(&arguments, PASSWORD.as_bytes());
         cluster.wait_for("a user", || added().status.success().then_some(()));
     };
@@ -89,7 +89,7 @@ fn a_login_covers_all_nodes_of_its_cluster() {
         remotely(&cluster, &login, PASSWORD).status.success().then_some(())
     });
     let lists_apps = |cluster: &Cluster, options: &[&str]| {
-        let output = remotely(cluster, &[&["apps"], options].concat(), "");
+        let output = remotely(cluster, &[&["app", "ls"], options].concat(), "");
         assert!(String::from_utf8_lossy(&output.stdout).contains("/shop/web"), "{output:?}");
     };
     let file = cluster.lab.node(LAPTOP).root().join("bramble/logins.json");
@@ -111,7 +111,7 @@ fn a_login_covers_all_nodes_of_its_cluster() {
     let knows = |host: usize| read().contains(urls[host].trim_start_matches("https://"));
     cluster.wait_for("the list is back", || {
         fs::write(&file, old.to_string()).expect("the file is written");
-        (remotely(&cluster, &["apps"], "").status.success() && knows(2)).then_some(())
+        (remotely(&cluster, &["app", "ls"], "").status.success() && knows(2)).then_some(())
     });
 
     // `status` notices a new node.
@@ -125,7 +125,7 @@ fn a_login_covers_all_nodes_of_its_cluster() {
     // A node of another cluster gets no request.
     cluster.lab.node_mut(LAPTOP).up();
     add_user(&cluster, LAPTOP);
-    let refused = remotely(&cluster, &["apps", "--url", &urls[LAPTOP]], "");
+    let refused = remotely(&cluster, &["app", "ls", "--url", &urls[LAPTOP]], "");
     assert!(String::from_utf8_lossy(&refused.stderr).contains("not logged in"), "{refused:?}");
 
     cluster.lab.cut(1);
@@ -152,7 +152,8 @@ fn a_url_selects_the_cluster_that_responds_there() {
         cluster.lab.node_mut(host).up();
         cluster.write(&[host], "POST", "/v2/apps", &sleep_app(&format!("site{host}"), "77133", 0));
         let node = cluster.lab.node(host);
-        let added = node.bramble_with_input(&["user", "add", "joe", "view"], PASSWORD.as_bytes());
+        let added =
+            node.bramble_with_input(&["user", "create", "joe", "view"], PASSWORD.as_bytes());
         assert!(added.status.success(), "{added:?}");
     }
     let laptop = cluster.lab.node(LAPTOP);
@@ -173,13 +174,13 @@ fn a_url_selects_the_cluster_that_responds_there() {
     }
     for host in [0, 1, 0] {
         forward_to(host);
-        let output = remotely(&cluster, &["--url", URL, "apps"], "");
+        let output = remotely(&cluster, &["--url", URL, "app", "ls"], "");
         assert!(
             String::from_utf8_lossy(&output.stdout).contains(&format!("/site{host}")),
             "{output:?}"
         );
     }
     tunnel.kill().and_then(|()| tunnel.wait()).expect("the tunnel ends");
-    let output = remotely(&cluster, &["--url", URL, "apps"], "");
+    let output = remotely(&cluster, &["--url", URL, "app", "ls"], "");
     assert!(!output.status.success(), "{output:?}");
 }

@@ -227,7 +227,7 @@ fn an_owner_that_went_back_in_time_keeps_the_newer_replica() {
     outdate_saved_owner(&mut cluster);
     while_off(&mut cluster, 1, REVERT_DISK);
     let node = cluster.lab.node(0);
-    node.doctor_reports("bramble volume failover db`. To use");
+    node.doctor_reports("bramble volume failover db`; to use");
     assert!(node.tasks("db").is_empty());
     let import = node.bramble_with_input(&["volume", "import", "db"], &[0; 1024]);
     assert!(String::from_utf8_lossy(&import.stderr).contains("its replica has newer data"));

@@ -57,7 +57,7 @@ fn a_removed_agent_stops_and_its_tasks_go_elsewhere() {
     let before = cluster.token();
 
     // Any node accepts the command, including another agent.
-    let stdout = cluster.run_ok(2, &["rm-node", "agent1", "--yes"]);
+    let stdout = cluster.run_ok(2, &["node", "rm", "agent1", "--yes"]);
     assert!(stdout.contains("agent1") && stdout.contains("token"), "{stdout}");
     cluster.wait_for("four tasks, none on the removed node", || {
         let sleepers = cluster.sleepers("77101");
@@ -105,7 +105,7 @@ fn removing_a_master_rotates_the_keys() {
     let leader = cluster.leader();
     let other_masters: Vec<usize> = (0..3).filter(|host| *host != leader).collect();
     let name = cluster.lab.node(leader).name.clone();
-    let stdout = cluster.run_ok(online_agent, &["rm-node", &name, "--yes"]);
+    let stdout = cluster.run_ok(online_agent, &["node", "rm", &name, "--yes"]);
     assert!(stdout.contains("CA"), "{stdout}");
     cluster.leader_among(&other_masters);
     // The token contains a hash of the CA.
@@ -118,7 +118,7 @@ fn removing_a_master_rotates_the_keys() {
     cluster.wait_for("status reports the removal on the master", || {
         cluster.status(leader).contains("removed from the cluster").then_some(())
     });
-    let masters = cluster.run_ok(online_agent, &["masters"]);
+    let masters = cluster.run_ok(online_agent, &["node", "masters"]);
     assert!(!masters.contains(&name) && masters.contains(" yes "), "{masters}");
 
     // Apps still get secrets; the removed master can neither lead nor change anything.
@@ -193,13 +193,13 @@ fn removing_the_only_voter_hands_over_to_the_learner() {
         let learner = |m: &serde_json::Value| m["standing"] == "learner" && m["lag"] == 0;
         masters.as_array()?.iter().any(learner).then_some(())
     });
-    cluster.run_ok(0, &["rm-node", "master1", "--yes"]);
+    cluster.run_ok(0, &["node", "rm", "master1", "--yes"]);
     assert_eq!(cluster.leader_among(&[1]), 1);
     cluster.write(&[1], "POST", "/v2/apps", &sleep_app("after", "77104", 1));
     let running = cluster.wait_for_sleepers("77104", 1);
     assert!(running.contains_key(&1), "{running:?}");
     // The last master cannot be removed.
-    let output = cluster.lab.node(1).bramble(&["rm-node", "master2", "--yes"]);
+    let output = cluster.lab.node(1).bramble(&["node", "rm", "master2", "--yes"]);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success() && stderr.contains("last master"), "{stderr}");
 }

@@ -48,6 +48,7 @@ mod stateful;
 mod streams;
 mod traffic;
 mod upgrade;
+mod version_window;
 mod vips;
 mod volume_failover;
 mod volumes;

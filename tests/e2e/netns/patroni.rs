@@ -32,7 +32,7 @@ fn key(cluster: &Cluster, host: usize, name: &str) -> String {
     let path = format!("/service/postgres/{name}");
     let output =
         cluster.lab.node(host).bramble(&["kv", "--network", "postgres_default", "get", &path]);
-    String::from_utf8_lossy(&output.stdout).into_owned()
+    String::from_utf8_lossy(&output.stdout).trim().into()
 }
 
 #[e2e(full, slots = 4, seconds = 70)]

@@ -102,14 +102,14 @@ faults! {
     flushed_ruleset: [IMAGE, BRIDGED, RUNS, Sh("nft flush ruleset"), Until("nft list ruleset | grep masquerade")];
     forwarding_blocked: [IMAGE, BRIDGED, RUNS,
         Sh("nft 'add table inet filter; add chain inet filter forward { type filter hook forward priority 0; policy drop; }'"),
-        Alert("drops forwarded packets"), Sh("bramble doctor | sed -n 's/.*Run on that node: //p' | sed 's/sudo //g' | sh -e")];
+        Alert("drops forwarded packets"), Sh("bramble doctor | sed -n 's/.*run on that node: //p' | sed 's/sudo //g' | sh -e")];
     occupied_service_port: [Serve(Some(200)), App("web", r#""portDefinitions": [{"port": 9099}]"#), Alert("service port 9099"),
         Advice("choose another service port"), App("web", r#""portDefinitions": [{"port": 9098}]"#)];
     duplicate_route: [App("a", r#""labels": {"HAPROXY_0_VHOST": "a.test"}"#), App("b", r#""labels": {"HAPROXY_0_VHOST": "a.test"}"#),
         Alert("has the same route"), Advice("change the host"), App("b", r#""labels": {"HAPROXY_0_VHOST": "b.test"}"#)];
     missing_certificate: [App("web", r#""labels": {"HAPROXY_0_VHOST": "a.test", "BRAMBLE_CERTIFICATE": "shop"}"#),
         Alert("certificate"), Advice("bramble secret"),
-        Sh("openssl req -x509 -newkey rsa:2048 -nodes -days 90 -subj /CN=a -addext subjectAltName=DNS:a.test -keyout - | bramble secret put shop -")];
+        Sh("openssl req -x509 -newkey rsa:2048 -nodes -days 90 -subj /CN=a -addext subjectAltName=DNS:a.test -keyout - | bramble secret create shop -")];
 
     rejected_webhook: [Serve(Some(400)), FAILED_NOTIFICATION, Alert("webhook failed"), Serve(Some(200)), Remedy("bramble notification test")];
     redirected_webhook: [Serve(Some(301)), FAILED_NOTIFICATION, Alert("301"), Advice("check the settings webhook"),
@@ -137,10 +137,10 @@ faults! {
         Advice("bramble why web"), Until("bramble why web | grep 'bad option'"), App("web", ""), RUNS];
     oversized_app: [App("web", r#""mem": 900000"#), Alert("waiting for a node"),
         Advice("bramble why web"), Sh("bramble why web | grep -i mem"), App("web", ""), RUNS];
-    missing_secret: [Sh("echo x | bramble secret put key -"),
+    missing_secret: [Sh("echo x | bramble secret create key -"),
         App("web", r#""instances": 0, "env": {"KEY": {"secret": "s"}}, "secrets": {"s": {"source": "key"}}"#),
         Sh("bramble secret rm key --force; bramble scale web=1"), Alert("missing secret"), Advice("bramble why web"),
-        Sh("bramble why web | grep 'bramble secret'; echo x | bramble secret put key -"), RUNS];
+        Sh("bramble why web | grep 'bramble secret'; echo x | bramble secret create key -"), RUNS];
     forgotten_canary: [App("web", r#""instances": 2"#), Call(|cluster| drop(cluster.lab.node(0).running("web", 2))),
         App("web", r#""instances": 2, "cmd": "exec sleep 2000", "labels": {"BRAMBLE_CANARY": "1"}"#),
         Alert("awaiting promotion"), Remedy("bramble deployment promote web")];

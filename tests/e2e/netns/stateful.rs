@@ -65,7 +65,7 @@ fn a_database_runs_and_boots_without_a_quorum() {
     node.running("db", 1);
     assert!(node.get("/v2/apps/db")["app"]["lastTaskFailure"].is_null());
 
-    let unconfirmed = node.bramble(&["rm-node", "master2"]);
+    let unconfirmed = node.bramble(&["node", "rm", "master2"]);
     let warning = String::from_utf8_lossy(&unconfirmed.stderr);
     assert!(!unconfirmed.status.success() && warning.contains("db#data#"), "{warning}");
 }
@@ -110,10 +110,13 @@ fn the_data_of_a_rejoined_node_is_neither_abandoned_nor_replaced() {
     let mut cluster = Cluster::form_with_hosts(hosts.collect(), 1);
     let old = &rejoin_with_a_volume(&mut cluster);
     let master = cluster.lab.node(0);
-    let advice = format!("run `bramble node rm {old}`");
+    let advice = format!("`bramble node rm {old}`");
     eventually("the advice for the node and for its volume", || {
-        let alerts = master.get("/v1/bramble/status")["attention"].to_string();
-        (alerts.matches(&advice).count() == 2).then_some(())
+        let status = master.get("/v1/bramble/status");
+        let removal = json!({"kind": "remove-node", "node": old, "force": false});
+        let alerts = status["attention"].as_array()?.iter();
+        (alerts.filter(|alert| alert["steps"][0]["operation"] == removal).count() == 2)
+            .then_some(())
     });
     let refusal = master.fails(&["node", "replace", old, "--yes"]);
     assert!(refusal.contains(&advice), "{refusal}");

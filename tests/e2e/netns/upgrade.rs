@@ -2,7 +2,7 @@
 
 use crate::netns::cluster::{Cluster, hosts, sleep_app};
 use crate::netns::consistency::assert_consistent;
-use bramble_tests::{Release, bramble, e2e};
+use bramble_tests::{bramble, e2e, previous_release};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ const MARK: &str = "77051";
 
 #[e2e(ci, slots = 6, seconds = 30)]
 fn nodes_of_the_previous_release_are_upgraded_one_by_one_and_containers_stay() {
-    let previous = Release::Previous.binary();
+    let previous = previous_release();
     let mut cluster = Cluster::of(hosts(MASTERS, AGENTS), MASTERS);
     for host in cluster.lab.all_hosts() {
         cluster.lab.node_mut(host).set_program(&previous);
@@ -53,10 +53,11 @@ fn nodes_of_the_previous_release_are_upgraded_one_by_one_and_containers_stay() {
     // Laptops keep the old client for longer than nodes keep the old server.
     let node = cluster.lab.node(0);
     for (command, expected) in
-        [("status", "leader"), ("apps", "/stays"), ("ps", "stays."), ("agents", "agent1")]
+        [("status", "leader"), ("app ls", "/stays"), ("ps", "stays."), ("node ls", "agent1")]
     {
         let mut client = node.inside(&previous.display().to_string());
-        let output = client.arg("--run-dir").arg(node.run_dir()).arg(command).output().unwrap();
+        let output =
+            client.arg("--run-dir").arg(node.run_dir()).args(command.split(' ')).output().unwrap();
         let printed = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success() && printed.contains(expected), "{command}: {output:?}");
     }
@@ -99,7 +100,7 @@ fn catch_up_by_snapshot(cluster: &mut Cluster, stopped: usize) {
 
 #[e2e(full, slots = 4, seconds = 90)]
 fn masters_of_both_releases_catch_up_from_each_others_snapshots() {
-    let previous = Release::Previous.binary();
+    let previous = previous_release();
     let mut cluster = Cluster::of(hosts(MASTERS, 0), MASTERS);
     for host in cluster.lab.all_hosts() {
         cluster.lab.node_mut(host).set_program(&previous);

@@ -18,7 +18,7 @@ fn the_web_ui_survives_master_failures() {
     for (name, role) in [("ann", "admin"), ("joe", "view")] {
         let password = format!("{name}-password");
         let node = cluster.lab.node(0);
-        let added = node.bramble_with_input(&["user", "add", name, role], password.as_bytes());
+        let added = node.bramble_with_input(&["user", "create", name, role], password.as_bytes());
         assert!(added.status.success(), "{added:?}");
     }
     let first = cluster.leader_among(&[0, 1, 2]);

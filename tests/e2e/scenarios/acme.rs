@@ -142,7 +142,7 @@ fn hosts_get_certificates_from_an_acme_server() {
     wait_for_https(&node, "shop.example.com", &acme_root(&node));
     let unreachable = wait_for_problem(&node, "away.example.com", "192.0.2.1");
     assert_eq!(unreachable["origin"], "cluster");
-    let stdout = String::from_utf8(node.bramble(&["certificates"]).stdout).expect("text");
+    let stdout = String::from_utf8(node.bramble(&["certificate", "ls"]).stdout).expect("text");
     let line = stdout.lines().find(|line| line.starts_with("away.example.com")).expect("a line");
     assert!(line.contains("192.0.2.1"), "{stdout}");
 
@@ -158,7 +158,7 @@ fn hosts_that_cannot_use_an_order_get_none_and_say_why() {
     let (node, _servers) = start(LONG_S);
     let read = |name: &str| fs::read(node.root().join(name)).expect("a file");
     let put = |name: &str, value: &[u8]| {
-        assert!(node.bramble_with_input(&["secret", "put", name, "-"], value).status.success());
+        assert!(node.bramble_with_input(&["secret", "create", name, "-"], value).status.success());
     };
     put("keyless", &read("server.pem"));
     put("localhost", &[read("key.pem"), read("server.pem")].concat());
@@ -172,7 +172,7 @@ fn hosts_that_cannot_use_an_order_get_none_and_say_why() {
         deploy(&node, host, secret);
         let entry = wait_for_problem(&node, host, problem);
         assert!(entry["origin"] == origin && entry["validUntil"].is_string(), "{entry}");
-        assert!(node.succeeds(&["certificates"]).contains(&format!("{host}: ")), "a remedy");
+        assert!(node.succeeds(&["certificate", "ls"]).contains(&format!("{host}: ")), "a remedy");
         node.doctor_reports(problem);
     }
     wait_for_https(&node, "b.example.com", &node.succeeds(&["ca"]));
@@ -270,7 +270,7 @@ fn the_certificate_of_a_removed_route_is_deleted_after_its_lifetime() {
     }
     node.succeeds(&["rm", "gone", "--wait"]);
     let has = |node: &Node, host: &str| {
-        node.succeeds(&["secrets"]).contains(&format!("acme-certificate/{host}"))
+        node.succeeds(&["secret", "ls"]).contains(&format!("acme-certificate/{host}"))
     };
     assert!(has(&node, "gone"));
     node.stop(nix::sys::signal::Signal::SIGTERM);

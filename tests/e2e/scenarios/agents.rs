@@ -38,18 +38,18 @@ fn attributes_set_while_running_place_and_move_tasks() {
         let stdout = run_ok(&node, &["why", "racked"]);
         stdout.contains("constraint [rack IS r1] is not satisfied").then_some(())
     });
-    let stdout = run_ok(&node, &["agents", "set", &second.name, "rack=r1"]);
+    let stdout = run_ok(&node, &["node", "set", &second.name, "rack=r1"]);
     assert!(stdout.contains("rack=r1"), "{stdout}");
     assert_eq!(host(&node, "racked"), "second");
     let first = node.tasks("racked")[0]["id"].clone();
 
-    run_ok(&node, &["agents", "set", &name, "rack=r1", "room=attic"]);
+    run_ok(&node, &["node", "set", &name, "rack=r1", "room=attic"]);
     assert_eq!(
         node.tasks("racked")[0]["id"],
         first,
         "the constraint still holds, so the task must not move"
     );
-    run_ok(&node, &["agents", "unset", "second", "rack"]);
+    run_ok(&node, &["node", "unset", "second", "rack"]);
     wait_until_running_on(&node, "racked", &name);
 
     // The attributes survive a restart and override the node's flags.
@@ -61,7 +61,7 @@ fn attributes_set_while_running_place_and_move_tasks() {
         assert_eq!(attributes[name], value, "{attributes}");
     }
     wait_until_running_on(&node, "racked", &name);
-    let unknown = node.bramble(&["agents", "set", "nobody", "a=b"]);
+    let unknown = node.bramble(&["node", "set", "nobody", "a=b"]);
     assert!(String::from_utf8_lossy(&unknown.stderr).contains("Agent 'nobody' does not exist"));
     let path = format!("/v1/bramble/agents/{name}");
     let error = node.api("PATCH", &path, Some(r#"{"attributes":{"a b":"c"}}"#)).expect(422).json();
@@ -90,7 +90,7 @@ fn roles_set_while_running_are_matched() {
     assert!(why.contains("the app accepts edge, the agent offers *"), "{why}");
     assert!(why.contains(r#"add "*" to acceptedResourceRoles"#), "{why}");
 
-    let table = run_ok(&node, &["agents", "set", &name, "--role", "edge"]);
+    let table = run_ok(&node, &["node", "set", &name, "--role", "edge"]);
     assert!(table.contains("edge"), "{table}");
     assert_eq!(host(&node, "edge"), name.as_str());
     // Other apps cannot use the agent, and show the reason.
@@ -103,7 +103,7 @@ fn roles_set_while_running_are_matched() {
             && unused["offer"]["resources"][0]["role"] == "edge")
             .then_some(())
     });
-    run_ok(&node, &["agents", "unset", &name, "--roles"]);
+    run_ok(&node, &["node", "unset", &name, "--roles"]);
     assert_eq!(host(&node, "other"), name.as_str());
     // No other node is eligible, so the task keeps running here instead of being stopped.
     assert_eq!(host(&node, "edge"), name.as_str());

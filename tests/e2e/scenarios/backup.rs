@@ -72,22 +72,28 @@ fn a_cluster_is_restored_from_a_backup() {
         (node.root().join("right"), node.root().join("wrong"));
     std::fs::write(&passphrase_file, "correct horse\n").expect("writes");
     std::fs::write(&wrong_passphrase_file, "battery staple\n").expect("writes");
-    assert_fails_with(&node.bramble(&["backup", &path]), "--passphrase-file FILE");
+    assert_fails_with(&node.bramble(&["backup", "create", &path]), "--passphrase-file FILE");
     let nowhere = node.root().join("nowhere");
     let path_in_missing_dir = nowhere.join("b").display().to_string();
     assert_fails_with(
-        &node.bramble(&["backup", &path_in_missing_dir, "--unencrypted"]),
+        &node.bramble(&["backup", "create", &path_in_missing_dir, "--unencrypted"]),
         "is not a directory",
     );
     assert!(!nowhere.exists());
-    node.succeeds(&["--url", "http://127.0.0.1:8080", "backup", &path, "--unencrypted"]);
+    node.succeeds(&["--url", "http://127.0.0.1:8080", "backup", "create", &path, "--unencrypted"]);
     let passphrase_path = passphrase_file.display().to_string();
-    let stdout =
-        stdout_of(&node.bramble(&["backup", &path, "--passphrase-file", &passphrase_path]));
+    let stdout = stdout_of(&node.bramble(&[
+        "backup",
+        "create",
+        &path,
+        "--passphrase-file",
+        &passphrase_path,
+    ]));
     assert!(stdout.contains(": cluster "), "{stdout}");
     assert_eq!(std::fs::metadata(&file).expect("there").permissions().mode() & 0o777, 0o600);
     let unencrypted = node.root().join("plain.backup");
-    let output = node.bramble(&["backup", &unencrypted.display().to_string(), "--unencrypted"]);
+    let output =
+        node.bramble(&["backup", "create", &unencrypted.display().to_string(), "--unencrypted"]);
     stdout_of(&output);
     assert!(String::from_utf8_lossy(&output.stderr).contains("not encrypted"));
     node.api("POST", "/v2/apps", Some(&app("later", "second", "sleep 1000"))).expect(201);
@@ -121,7 +127,7 @@ fn a_cluster_is_restored_from_a_backup() {
     });
     wait_for_output(&node, &new_tasks[0], &digest);
     node.api("GET", "/v2/apps/later", None).expect(404);
-    assert_eq!(node.succeeds(&["kv", "get", "color"]), "blue");
+    assert_eq!(node.succeeds(&["kv", "get", "color"]), "blue\n");
     node.api("POST", "/v2/apps", Some(&app("new", "second", cmd))).expect(201);
     wait_for_output(&node, &ids(&node.running("new", 1))[0], &digest);
     drop(second);

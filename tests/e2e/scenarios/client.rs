@@ -5,7 +5,7 @@ use bramble_tests::{BusyboxImage, Node, bramble, e2e, repository_path, succeed};
 #[e2e(slots = 2)]
 fn the_client_only_binary_manages_a_cluster() {
     let node = Node::start();
-    let added = node.bramble_with_input(&["user", "add", "ann", "admin"], b"ann-password");
+    let added = node.bramble_with_input(&["user", "create", "ann", "admin"], b"ann-password");
     assert!(added.status.success(), "{added:?}");
     let fingerprint = node.succeeds(&["ca", "--fingerprint"]);
     let archive = BusyboxImage::new("app", &["sh"]).save(node.root());

@@ -21,8 +21,8 @@ fn an_app_from_deploy_to_rm() {
     let file = node.root().join("web.json");
     std::fs::write(&file, WEB).expect("written");
     let file = file.display().to_string();
-    assert_eq!(expect_success(node.bramble(&["deploy", &file, "--wait"])), "done\n");
-    let apps = expect_success(node.bramble(&["apps"]));
+    assert!(expect_success(node.bramble(&["deploy", &file, "--wait"])).ends_with(": done\n"));
+    let apps = expect_success(node.bramble(&["app", "ls"]));
     assert!(apps.starts_with("ID ") && apps.contains("/shop/web"), "{apps}");
     let ps = expect_success(node.bramble(&["ps"]));
     assert!(ps.contains("/shop/web") && ps.contains("running"), "{ps}");
@@ -33,16 +33,16 @@ fn an_app_from_deploy_to_rm() {
     assert_eq!(expect_success(node.bramble(&["logs", "--stderr", &task])), "to err\n");
     // Deploying a changed file changes the app.
     std::fs::write(&file, WEB.replace("\"instances\":1", "\"instances\":2")).expect("written");
-    assert_eq!(expect_success(node.bramble(&["deploy", &file, "--wait"])), "done\n");
+    assert!(expect_success(node.bramble(&["deploy", &file, "--wait"])).ends_with(": done\n"));
     node.running("shop/web", 2);
-    assert_eq!(expect_success(node.bramble(&["scale", "shop/web=1", "--wait"])), "done\n");
+    assert!(expect_success(node.bramble(&["scale", "shop/web=1", "--wait"])).ends_with(": done\n"));
     node.running("shop/web", 1);
-    assert_eq!(expect_success(node.bramble(&["restart", "shop/web", "--wait"])), "done\n");
+    assert!(expect_success(node.bramble(&["restart", "shop/web", "--wait"])).ends_with(": done\n"));
     let status = expect_success(node.bramble(&["status"]));
     assert!(status.contains(&node.name) && status.contains("connected"), "{status}");
     let token = expect_success(node.bramble(&["token"]));
     assert!(token.starts_with("BRAMBLE-1-"), "{token}");
-    assert_eq!(expect_success(node.bramble(&["rm", "shop/web", "--wait"])), "done\n");
+    assert!(expect_success(node.bramble(&["rm", "shop/web", "--wait"])).ends_with(": done\n"));
     node.wait_clean();
 }
 
@@ -137,15 +137,15 @@ fn versions_images_and_groups_are_distinguished() {
 
     // A restart creates a version, but a rollback skips it.
     run(&["restart", "shop/web", "--wait"]);
-    run(&["rollback", "shop/web", "--wait"]);
+    run(&["app", "rollback", "shop/web", "--wait"]);
     let app = node.get("/v2/apps/shop/web")["app"].clone();
     assert_eq!(app["container"]["docker"]["image"], "web:1");
 
-    assert!(error_of(&["images", "rm", "web:1"]).contains("image web:1 is in use by /shop/web"));
-    assert!(run(&["images", "rm", "web:2"]).contains("from 1 node\n"));
+    assert!(error_of(&["image", "rm", "web:1"]).contains("image web:1 is in use by /shop/web"));
+    assert!(run(&["image", "rm", "web:2"]).contains("from 1 node\n"));
     assert!(error_of(&["rm", "shop"]).contains("rm --group shop"));
     run(&["rm", "--group", "shop", "--wait"]);
-    assert!(run(&["images", "rm", "web:1"]).contains("removed"));
+    assert!(run(&["image", "rm", "web:1"]).contains("removed"));
 
     // The log of a finished task is still available.
     let one_shot_app =
@@ -163,7 +163,7 @@ fn a_closed_pipe_is_not_an_error() {
     node.bramble_with_input(&["deploy", "-", "--wait"], WEB.as_bytes());
     let log: &[&str] = &["logs", "--stdout", "shop/web"];
     let rows: [&[&str]; 6] =
-        [&["apps"], &["ps", "--json"], &["images"], &["status"], &["token"], log];
+        [&["app", "ls"], &["ps", "--json"], &["images"], &["status"], &["token"], log];
     for arguments in rows {
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
@@ -193,7 +193,7 @@ fn a_failed_deploy_reports_the_reason() {
         assert!(stderr.contains(reason), "{app}: {stderr}");
     }
     // An app that cannot be deployed can be removed, although its deployment has not ended.
-    assert_eq!(expect_success(node.bramble(&["rm", "huge", "--wait"])), "done\n");
+    assert!(expect_success(node.bramble(&["rm", "huge", "--wait"])).ends_with(": done\n"));
 }
 
 #[e2e]
@@ -217,14 +217,14 @@ fn logs_follow() {
 fn exit_codes_tell_scripts_what_happened() {
     let node = Node::start();
     let rows: [(&[&str], i32); 8] = [
-        (&["apps"], 0),
+        (&["app", "ls"], 0),
         (&["load", "/tmp"], 1),
         (&["rm", "none"], 1),
         (&["scale", "none=2"], 1),
         (&["logs", "none"], 1),
         (&["no-such-verb"], 2),
         (&["scale", "web"], 2),
-        (&["apps", "--url", "http://127.0.0.1:1"], 3),
+        (&["app", "ls", "--url", "http://127.0.0.1:1"], 3),
     ];
     for (arguments, code) in rows {
         let output = node.bramble(arguments);
@@ -260,7 +260,7 @@ fn docker_style_commands_work() {
         }
     }
     assert_eq!(inspect(&node.name)["master"]["leader"], true);
-    let nodes = node.succeeds(&["nodes"]);
+    let nodes = node.succeeds(&["node", "ls"]);
     let row: Vec<&str> = nodes.lines().nth(1).unwrap().split_whitespace().collect();
     assert_eq!(row[2..5], ["ready", "master,agent", "leader"], "{nodes}");
     for command in ["inspect", "start", "stop"] {

@@ -1,7 +1,7 @@
 //! The data of Compose projects: named volumes, local files, secrets and one-shot services.
 
 use crate::scenarios::compose_files::{deploy, project};
-use bramble_tests::{BusyboxImage, Node, Release, bramble, e2e, eventually, succeed};
+use bramble_tests::{BusyboxImage, Node, bramble, e2e, eventually, previous_release, succeed};
 use nix::sys::signal::Signal;
 use std::os::unix::fs::PermissionsExt;
 
@@ -96,65 +96,9 @@ fn a_project_means_the_same_before_the_first_agent_registers() {
     node.succeeds(&["volume", "create", "db", "--size", "32M", "--copies", "2"]);
 }
 
-#[e2e(full)]
-fn volumes_of_the_previous_release_become_named_volumes_in_place() {
-    let previous = Release::BeforeNetworks.binary();
-    let mut node = Node::builder().prepare();
-    node.set_program(&previous);
-    node.up();
-    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
-    let service =
-        |volume: &str| format!("{{image: app, stop_grace_period: 1s, volumes: ['{volume}:/d']}}");
-    let file = format!(
-        "services: {{db: {}, a: {1}, b: {1}}}\nvolumes: {{data: {{}}, common: {{}}}}",
-        service("data"),
-        service("common")
-    );
-    let directory = project(&node, &[("compose.yaml", &file)]);
-    let mut old_client = node.inside(&previous.display().to_string());
-    old_client.arg("--run-dir").arg(node.run_dir()).args(["deploy", "compose.yaml"]);
-    assert!(old_client.current_dir(&directory).output().unwrap().status.success());
-    let id_of = |node: &Node, app: &str| {
-        node.shell(&format!("shop/{app}"), &format!("echo {app} > /d/file"));
-        let task = node.tasks(&format!("shop/{app}")).remove(0);
-        task["localVolumes"][0]["persistenceId"].as_str().unwrap().to_string()
-    };
-    let [db, a, b] = ["db", "a", "b"].map(|app| id_of(&node, app));
-    node.deployed();
-    node.stop(Signal::SIGTERM);
-    node.set_program(&bramble());
-    node.set_env("BRAMBLE_UPDATE_GRACE", "1s");
-    node.up();
-    eventually("named volumes", || {
-        (node.get("/v1/bramble/agents")[0]["namedVolumes"] == true).then_some(())
-    });
-
-    let question = node.fails(&["deploy", directory.to_str().unwrap()]);
-    assert!(
-        question.contains(&format!("bramble volume create shop_common --from '{b}'")),
-        "{question}"
-    );
-    assert!(node.volume("shop_data").is_null(), "nothing is changed before the choice");
-    node.succeeds(&["volume", "create", "shop_common", "--from", &b]);
-    deploy(&node, &directory, &["--wait"]);
-    assert_eq!(node.volume("shop_data")["id"], db);
-    let contents = ["db", "a", "b"].map(|app| node.shell(&format!("shop/{app}"), "cat /d/file"));
-    assert_eq!(contents, ["db\n", "b\n", "b\n"]);
-    assert!(node.succeeds(&["volume", "ls"]).contains(&a), "the other volume is kept");
-}
-
 #[e2e(ci)]
 fn a_project_keeps_its_task_and_data_through_the_upgrade_and_its_next_deployment() {
-    upgrade_and_redeploy_project(Release::Previous);
-}
-
-#[e2e(full)]
-fn a_project_gets_the_lifecycle_of_docker_at_its_first_deployment_after_the_upgrade() {
-    upgrade_and_redeploy_project(Release::BeforeLifecycle);
-}
-
-fn upgrade_and_redeploy_project(release: Release) {
-    let previous = release.binary();
+    let previous = previous_release();
     let mut node = Node::builder().prepare();
     node.set_program(&previous);
     node.up();
@@ -184,7 +128,7 @@ fn upgrade_and_redeploy_project(release: Release) {
     let mut up = node.command(&["compose", "up", "-d", "--wait"]);
     up.current_dir(&directory);
     succeed(up);
-    assert_eq!(node.tasks("shop/db")[0]["id"] == task, matches!(release, Release::Previous));
+    assert_eq!(node.tasks("shop/db")[0]["id"], task);
     assert_eq!(node.get("/v2/apps/shop/db")["app"]["labels"]["BRAMBLE_LIFECYCLE"], "docker");
     assert_eq!(node.shell("shop/db", &format!("cat {files}")), "written\n".repeat(3));
 }

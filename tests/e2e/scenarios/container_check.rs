@@ -40,7 +40,7 @@ fn assert_waits(node: &Node, app: &str, cause: &str) {
 fn assert_reported(node: &Node, cause: &str) {
     let banner = eventually("the banner", || Some(node.banner()).filter(|text| !text.is_empty()));
     let doctor = node.doctor_reports(cause);
-    let nodes = all_output(node.bramble(&["nodes"]));
+    let nodes = all_output(node.bramble(&["node", "ls"]));
     assert!(nodes.contains("not-ready"), "{nodes}");
     let check = node.check_kernel().output().unwrap();
     assert_eq!(check.status.code(), Some(1), "{check:?}");
@@ -94,7 +94,9 @@ fn a_node_becomes_ready_once_its_cgroups_are_writable() {
     remount(&node, "rw");
     node.running("hello", 1);
     // A check that overlaps the remounts can pass for commands and still fail for images.
-    eventually("a ready node", || (!node.succeeds(&["nodes"]).contains("not-ready")).then_some(()));
+    eventually("a ready node", || {
+        (!node.succeeds(&["node", "ls"]).contains("not-ready")).then_some(())
+    });
 }
 
 #[e2e]

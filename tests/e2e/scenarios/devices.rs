@@ -93,7 +93,7 @@ fn an_app_has_exclusive_use_of_its_device_and_follows_it() {
     plug(&remote_sysfs);
     let task = running_on(&node, "zigbee", "second");
     let id = task["id"].as_str().expect("an id").to_string();
-    let device_table = run_ok(&node, &["agents", "devices", "second"]);
+    let device_table = run_ok(&node, &["node", "devices", "second"]);
     let row = device_table.lines().nth(1).unwrap_or_default();
     for part in ["second", "usb:10c4:ea60", "serial:AB01", &id] {
         assert!(row.contains(part), "{part} in {device_table}");
@@ -160,7 +160,7 @@ fn nodes_report_hardware_health() {
         let has_all = expected.as_object()?.iter().all(|(name, it)| agent["hardware"][name] == *it);
         (has_all && agent["attributes"]["undervoltage"] == "yes").then_some(())
     });
-    assert!(run_ok(&node, &["agents"]).contains("82C"));
+    assert!(run_ok(&node, &["node", "resources"]).contains("82C"));
     let output = node.bramble(&["doctor"]);
     assert_eq!(output.status.code(), Some(1));
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();

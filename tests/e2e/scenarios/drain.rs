@@ -42,7 +42,7 @@ fn draining_migrates_tasks_without_losing_capacity() {
     let from = node.running("only", 1)[0]["host"].as_str().expect("a host").to_string();
     let to = if from == name { "second" } else { name.as_str() };
 
-    let mut drain_process = node.command(&["drain", &from, "--wait"]);
+    let mut drain_process = node.command(&["node", "drain", &from, "--wait"]);
     let mut drain_process = drain_process.stdout(Stdio::piped()).spawn().expect("drain starts");
     let (mut min_running, mut max_total) = (usize::MAX, 0);
     let exit = eventually(&format!("the drain finishes\n{}", node.log()), || {
@@ -60,7 +60,7 @@ fn draining_migrates_tasks_without_losing_capacity() {
     assert_eq!(count_on_host(&node.running("web", 4), to), 4);
     assert_eq!(count_on_host(&node.running("only", 1), to), 1);
     let row = |status: &str| {
-        let table = run_ok(&node, &["agents"]);
+        let table = run_ok(&node, &["node", "resources"]);
         table.lines().any(|line| line.starts_with(&from) && line.contains(status))
     };
     assert!(row("DRAINED"));
@@ -83,11 +83,13 @@ fn draining_migrates_tasks_without_losing_capacity() {
     let why = run_ok(&node, &["why", "bound"]);
     assert!(why.contains(&format!("node is draining (bramble node undrain {from})")), "{why}");
 
-    let undrain_output = run_ok(&node, &["undrain", &from]);
+    let undrain_output = run_ok(&node, &["node", "undrain", &from]);
     assert_eq!(undrain_output, format!("{from} is schedulable\n"));
     assert_eq!(node.running("bound", 1)[0]["host"], from.as_str());
     assert!(
-        run_ok(&node, &["agents"]).lines().any(|l| l.starts_with(&from) && l.contains("connected"))
+        run_ok(&node, &["node", "resources"])
+            .lines()
+            .any(|l| l.starts_with(&from) && l.contains("connected"))
     );
     drop(second);
 }
@@ -106,7 +108,7 @@ fn tasks_that_cannot_migrate_are_reported_and_keep_running() {
     let web = r#"{"id":"web","cmd":"sleep 100000","cpus":0.1,"mem":16}"#;
     node.api("POST", "/v2/apps", Some(web)).expect(201);
     let before = (node.running("db", 1), node.running("web", 1));
-    let output = node.bramble(&["drain", &name, "--wait", "--timeout", "1"]);
+    let output = node.bramble(&["node", "drain", &name, "--wait", "--timeout", "1"]);
     assert_eq!(output.status.code(), Some(4), "{output:?}");
     let (stdout, error) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -118,9 +120,9 @@ fn tasks_that_cannot_migrate_are_reported_and_keep_running() {
     assert_eq!(ids(&node.running("db", 1)), ids(&before.0));
     assert_eq!(ids(&node.running("web", 1)), ids(&before.1));
     let view: Value =
-        serde_json::from_str(&run_ok(&node, &["--json", "undrain", &name])).expect("JSON");
+        serde_json::from_str(&run_ok(&node, &["--json", "node", "undrain", &name])).expect("JSON");
     assert_eq!((&view["state"], &view["host"]), (&json!("open"), &json!(name)));
-    let unknown = node.bramble(&["drain", "nobody"]);
+    let unknown = node.bramble(&["node", "drain", "nobody"]);
     assert_eq!(unknown.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&unknown.stderr).contains("Agent 'nobody' does not exist"));
 }

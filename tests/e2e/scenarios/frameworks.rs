@@ -1,8 +1,8 @@
 //! The scheduler and executor APIs of Mesos, on one node.
 
 use bramble_tests::{
-    BusyboxImage, Node, Release, Scheduler, bramble, e2e, eventually, require_programs, shell_task,
-    succeed,
+    BusyboxImage, Node, Scheduler, bramble, e2e, eventually, previous_release, require_programs,
+    shell_task, succeed,
 };
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -42,7 +42,7 @@ fn the_example_runs_more_tasks_than_fit_at_once() {
     again.args(["echo again", "--count", "1"]).env("no_proxy", "*");
     succeed(again);
     assert_eq!(node.succeeds(&["logs", "example-0"]), "again\n");
-    assert_eq!(node.succeeds(&["frameworks", "tasks", "example"]).matches("FINISHED").count(), 1);
+    assert_eq!(node.succeeds(&["framework", "tasks", "example"]).matches("FINISHED").count(), 1);
     node.wait_clean();
 }
 
@@ -108,13 +108,13 @@ fn tasks_get_images_ports_logs_and_exec_and_outlive_their_scheduler() {
     let reconciled = next.peek("web");
     assert_eq!((text(&reconciled["state"]), &reconciled["uuid"]), ("TASK_RUNNING", &Value::Null));
     assert_eq!(next.peek("other")["state"], "TASK_LOST");
-    assert!(node.succeeds(&["frameworks", "tasks", "first"]).contains("TASK_FAILED"));
+    assert!(node.succeeds(&["framework", "tasks", "first"]).contains("TASK_FAILED"));
     assert_eq!(node.get("/slaves")["slaves"][0]["framework_ids"][1], json!(next.id));
     assert_eq!(node.get("/v2/tasks")["tasks"], json!([]));
     assert_eq!(node.get("/metrics/snapshot")["master/cpus_used"], 1.0);
     next.call("KILL", json!({"task_id": {"value": "web"}}));
     next.until("web", "TASK_KILLED");
-    node.succeeds(&["frameworks", "teardown", "first"]);
+    node.succeeds(&["framework", "rm", "first"]);
     next.wait_for_end();
     let again = Scheduler::try_subscribe(
         &node,
@@ -211,7 +211,7 @@ fn bad_calls_get_the_responses_of_mesos() {
 fn a_hoarder_delays_neither_apps_nor_frameworks_and_quotas_hold() {
     let node = start();
     let (mut hoarder, hoarded) = subscribe(&node, "hoarder");
-    node.succeeds(&["roles", "set", "small", "--cpus", "1.5"]);
+    node.succeeds(&["role", "set", "small", "--cpus", "1.5"]);
     let app = json!({"id": "app", "cmd": "sleep 1000", "cpus": 1, "mem": 16, "role": "small", "instances": 2});
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     node.running_during_deployment("app", 1);
@@ -223,9 +223,9 @@ fn a_hoarder_delays_neither_apps_nor_frameworks_and_quotas_hold() {
     assert_eq!(offer["resources"][0]["scalar"]["value"], 0.5);
     small.launch(&offer, &[shell_task(&offer, "rest", "true", 0.5)]);
     small.until("rest", "TASK_FINISHED");
-    node.succeeds(&["roles", "reset", "small"]);
+    node.succeeds(&["role", "rm", "small"]);
     node.running("app", 2);
-    assert!(node.fails(&["roles", "set", "small", "--weight", "0"]).contains("weight must be"));
+    assert!(node.fails(&["role", "set", "small", "--weight", "0"]).contains("weight must be"));
 }
 
 #[e2e]
@@ -306,9 +306,9 @@ fn a_custom_executor_runs_tasks_and_only_it_reaches_its_endpoint() {
 }
 
 #[e2e(full)]
-fn an_executor_without_its_own_endpoint_survives_the_upgrade() {
+fn an_executor_survives_the_upgrade() {
     let mut node = Node::builder().prepare();
-    node.set_program(&Release::BeforeLifecycle.binary());
+    node.set_program(&previous_release());
     node.up();
     let (scheduler, offer) = subscribe(&node, "old");
     let mut task = shell_task(&offer, "one", "", 0.1);
@@ -402,10 +402,10 @@ fn tasks_get_names_limits_and_the_states_of_mesos() {
     assert!(diagnosis.starts_with("framework My Batch: connected"), "{diagnosis}");
     assert!(diagnosis.contains("task slow: TASK_FAILED"), "{diagnosis}");
 
-    assert!(node.succeeds(&["frameworks", "kill", "db"]).contains("My Batch"));
+    assert!(node.succeeds(&["framework", "kill", "db"]).contains("My Batch"));
     scheduler.until("db", "TASK_KILLING");
     scheduler.until("db", "TASK_KILLED");
-    for command in [&["frameworks", "kill", "db"][..], &["exec", "db", "--", "true"]] {
+    for command in [&["framework", "kill", "db"][..], &["exec", "db", "--", "true"]] {
         assert!(node.fails(command).contains("task db is not running"), "{command:?}");
     }
     assert!(node.succeeds(&["ps", "db"]).contains("killed"));
@@ -430,13 +430,13 @@ fn a_drain_ends_idle_executors_and_can_kill_tasks() {
     scheduler.until("short", "TASK_FINISHED");
     scheduler.until("web", "TASK_RUNNING");
     let agent = text(&offer["agent_id"]["value"]);
-    let listed = node.succeeds(&["drain", agent]);
+    let listed = node.succeeds(&["node", "drain", agent]);
     assert!(
         listed.lines().any(|line| line.starts_with("web ") && line.contains("framework services")),
         "{listed}"
     );
     scheduler.event("failure", |event| event["failure"]["executor_id"]["value"] == "idle");
-    node.succeeds(&["drain", agent, "--kill-framework-tasks", "--wait"]);
+    node.succeeds(&["node", "drain", agent, "--kill-framework-tasks", "--wait"]);
     scheduler.until("web", "TASK_KILLED");
 }
 
@@ -448,7 +448,7 @@ fn only_operators_and_granted_tasks_subscribe() {
     for (name, role) in
         [("joe", "operate"), ("ann", "operate"), ("shop", "operate:/shop"), ("bob", "view")]
     {
-        let added = node.bramble_with_input(&["user", "add", name, role], b"long-password");
+        let added = node.bramble_with_input(&["user", "create", name, role], b"long-password");
         assert!(added.status.success(), "{added:?}");
     }
     let subscribe = |name: Option<&str>, secret: &str| {

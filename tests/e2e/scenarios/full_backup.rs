@@ -133,7 +133,8 @@ fn one_command_restores_everything_onto_other_nodes() {
     let (directory, passphrase, media) =
         (old.root().join("backups"), passphrase_file(&old), old.root().join("media"));
     sh(old.root(), "mkdir -m 710 media && echo song > media/song");
-    let backup = ["backup", "--all", text(&directory), "--passphrase-file", text(&passphrase)];
+    let backup =
+        ["backup", "create", "--all", text(&directory), "--passphrase-file", text(&passphrase)];
     assert!(old.fails(&backup).contains("Add --pause"));
     let task = old.running("own", 1)[0]["id"].clone();
     let host_dir = format!("old:{}", media.display());
@@ -187,7 +188,7 @@ fn one_command_restores_everything_onto_other_nodes() {
     });
     let elsewhere = new.root().join("backups");
     assert!(
-        new.fails(&["backup", "--all", text(&elsewhere), "--unencrypted", "--live"])
+        new.fails(&["backup", "create", "--all", text(&elsewhere), "--unencrypted", "--live"])
             .contains("Finish that restore")
     );
     std::fs::write(&file, intact).unwrap();
@@ -222,7 +223,8 @@ fn a_backup_that_fails_keeps_the_earlier_one_and_resumes_the_apps() {
         "if [ -e data/fail ]; then echo no database >&2; exit 3; fi".into();
     create(&node, &app);
     let directory = node.root().join("backups");
-    let backup = ["backup", "--all", text(&directory), "--unencrypted", "--pause", "--keep", "1"];
+    let backup =
+        ["backup", "create", "--all", text(&directory), "--unencrypted", "--pause", "--keep", "1"];
     node.succeeds(&backup);
     node.running("app", 1);
     let first = backups_in(&directory);
@@ -246,7 +248,7 @@ fn a_backup_that_fails_keeps_the_earlier_one_and_resumes_the_apps() {
     eventually("the end of the task", || node.tasks("app").is_empty().then_some(()));
     let other = node.root().join("other");
     assert!(
-        node.fails(&["backup", "--all", text(&other), "--unencrypted", "--live"])
+        node.fails(&["backup", "create", "--all", text(&other), "--unencrypted", "--live"])
             .contains("another backup is running")
     );
     let mut beside = volume_app("beside", "small", "exec sleep 1000");
@@ -281,7 +283,7 @@ fn a_restore_adds_the_saved_settings_to_those_of_the_new_cluster() {
     let directory = old.root().join("backup");
     let passphrase = passphrase_file(&old);
     let source = ["--all", text(&directory), "--passphrase-file", text(&passphrase)];
-    old.succeeds(&[&["backup"], &source[..]].concat());
+    old.succeeds(&[&["backup", "create"], &source[..]].concat());
     let own_settings = ["settings", "allow-host-volumes=true", "dropout-tolerance=40s"];
     old.succeeds(&own_settings);
     let expected = old.succeeds(&["settings"]);
@@ -306,9 +308,9 @@ fn the_id_of_an_anonymous_volume_works_in_every_command() {
         node.succeeds(&[arguments, &["--passphrase-file", text(&passphrase)]].concat())
     };
     let [whole, partial] = ["whole", "partial"].map(|name| node.root().join(name));
-    with_passphrase(&["backup", "--all", text(&whole), "--live"]);
+    with_passphrase(&["backup", "create", "--all", text(&whole), "--live"]);
     // A volume that is in use and included would need --live or --pause.
-    with_passphrase(&["backup", "--all", text(&partial), "--exclude", id]);
+    with_passphrase(&["backup", "create", "--all", text(&partial), "--exclude", id]);
     node.shell("db", "echo exported > /var/data/file");
     let exported = node.bramble(&["volume", "export", id]);
     assert!(exported.status.success(), "{exported:?}");

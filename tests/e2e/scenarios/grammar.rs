@@ -1,7 +1,7 @@
-//! The CLI's nouns and verbs against a real node, and the CLI of the previous release.
+//! The CLI's nouns and verbs against a real node.
 
 use bramble_tests::eventually;
-use bramble_tests::{BusyboxImage, Node, Release, bramble, e2e, require_programs, succeed};
+use bramble_tests::{BusyboxImage, Node, bramble, e2e, require_programs, succeed};
 use serde_json::json;
 use std::path::Path;
 
@@ -177,10 +177,10 @@ fn dockers_habits_work() {
     );
     let app_file = node.root().join("app.json").display().to_string();
     assert!(node.fails(&["job", "create", &app_file]).contains("defines apps"));
-    assert!(node.fails(&["drian"]).contains("'drain'"));
+    assert!(node.fails(&["nodes"]).contains("'node'"));
     for (typed, expected) in [
         ("deplo", "deployment deploy"),
-        ("rollback pap", APP),
+        ("app rollback pap", APP),
         ("settings webhook-", "webhook-format="),
         ("node drain ''", &node.name),
     ] {
@@ -198,7 +198,7 @@ fn dockers_habits_work() {
     );
     // On a drained node, the next deployment cannot finish.
     run(&node, &format!("node drain {}", node.name));
-    assert!(run(&node, &format!("scale {APP}=3")).starts_with("deployment "));
+    assert!(run(&node, &format!("scale {APP}=3")).contains("(deployment "));
     run(&node, &format!("stop {APP} --wait"));
     assert!(node.fails(&["pod", "rm", APP]).contains("does not exist"));
     assert!(node.fails(&["rm", "-f", APP, "missing", "pair"]).contains("missing"));
@@ -210,63 +210,6 @@ fn dockers_habits_work() {
     std::fs::write(node.root().join("compose.yaml"), "services: {web: {image: 'tool:1'}}").unwrap();
     run(&node, "deploy -p shop");
     assert_eq!(column(&run(&node, "compose ls"), "NAME"), ["shop"]);
-    run(&node, "backup ls --unencrypted; test -s ls");
-}
-
-#[e2e(ci, slots = 2, seconds = 30)]
-fn the_previous_cli_works_and_prints_the_same() {
-    let previous = Release::Previous.binary();
-    let node = populated();
-    let listings = [
-        "apps",
-        "pods",
-        "ps -q",
-        "jobs",
-        "job history nightly",
-        "images",
-        "volume ls",
-        "network ls",
-        "secret ls",
-        "user ls",
-        "roles",
-        "frameworks",
-        "deployments",
-        "certificates",
-        "agents",
-        "settings",
-        "token",
-        "ps --json",
-        "inspect pair",
-        "logs paperless-ngx/webserver",
-        "history paperless-ngx/webserver",
-    ];
-    for line in listings {
-        // Ages may tick between the two commands.
-        let words = |text: String| {
-            Vec::from_iter(
-                text.split_whitespace()
-                    .filter(|word| {
-                        word.strip_suffix('s').is_none_or(|age| age.parse::<u32>().is_err())
-                    })
-                    .map(String::from),
-            )
-        };
-        assert_eq!(
-            words(run(&node, line)),
-            words(shell(&node, &previous, &format!("bramble {line}"))),
-            "{line}"
-        );
-    }
-    let name = &node.name;
-    let script = format!(
-        "status; nodes; ps -a; why {APP}; exec {APP} true; scale {APP}=2 --wait; rollback {APP} --wait; restart {APP} --wait; \
-         stop {APP} --wait; start {APP} --wait; deploy app.json --wait; run tool:1 sh -c :; job run nightly; kv put /a b; kv get /a; \
-         secret put other app.json; agents set {name} a=b; drain {name}; undrain {name}; settings dropout-tolerance=30s; \
-         backup state --unencrypted; volume rm data; rm {APP} --wait"
-    );
-    for line in script.split("; ") {
-        shell(&node, &previous, &format!("bramble {line}"));
-    }
 }
 
 #[e2e]

@@ -70,7 +70,7 @@ fn jobs_are_listed_and_run_from_the_cli() {
     std::fs::write(&file, format!("\u{feff}{jobs}\r\n")).expect("the file is written");
     let created = succeed(node.command(&["deploy", &file.display().to_string()]));
     assert_eq!(created, "job backup\njob report\n");
-    let list = succeed(node.command(&["jobs"]));
+    let list = succeed(node.command(&["job", "ls"]));
     assert!(list.contains("0 3 1 1 *") && list.contains("after backup"), "{list}");
     assert_eq!(succeed(node.command(&["job", "run", "backup"])), "saved backup all\n");
     eventually("the report", || (job(&node, "report")["successes"] == 1).then_some(()));

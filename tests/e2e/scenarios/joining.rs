@@ -106,7 +106,7 @@ fn a_node_that_cannot_run_is_not_admitted_first() {
     );
     let agents = node.get("/v1/bramble/status")["agents"].as_array().cloned().unwrap_or_default();
     assert!(agents.iter().all(|agent| agent["name"] != "lodger"), "{agents:?}");
-    let listing = String::from_utf8(node.bramble(&["agents"]).stdout).expect("text");
+    let listing = String::from_utf8(node.bramble(&["node", "resources"]).stdout).expect("text");
     assert!(!listing.contains("lodger"), "{listing}");
     assert!(!node.root().join("lodger/identity/node.crt").exists());
     assert!(stale_run_dir.join("tasks/web.1").exists());

@@ -40,7 +40,7 @@ fn tasks_share_the_keys_of_their_first_network_or_top_level_group() {
     for (id, _, space) in &apps {
         let create = format!("-XPUT '127.0.0.1:4001/v2/keys/owner?prevExist=false' -d value={id}");
         assert_eq!(status(&node, id, &create), "201", "{id}");
-        assert_eq!(node.succeeds(&["kv", space, "get", "owner"]), *id);
+        assert_eq!(node.succeeds(&["kv", space, "get", "owner"]), format!("{id}\n"));
     }
     assert_eq!(node.succeeds(&["kv", "spaces"]).lines().count(), 1 + apps.len());
     assert_eq!(status(&node, "unlabelled", "127.0.0.1:4001/version"), "000");
@@ -67,7 +67,7 @@ fn an_app_on_the_host_network_needs_the_node_setting() {
     node.stop(Signal::SIGTERM);
     node.spawn_with(&["--host-kv"]);
     assert_eq!(status(&node, "host", "-XPUT 127.0.0.1:4001/v2/keys/a -d value=b"), "201");
-    assert_eq!(node.succeeds(&["kv", "get", "--host", "a"]), "b");
+    assert_eq!(node.succeeds(&["kv", "get", "--host", "a"]), "b\n");
 }
 
 #[e2e]
@@ -75,7 +75,7 @@ fn operators_read_write_and_watch_keys() {
     let mut node = Node::start();
     let value = "line 1\n\u{1b}[31m & é";
     node.succeeds(&["kv", "put", "/dir/a b?", value]);
-    assert_eq!(node.succeeds(&["kv", "get", "dir/a b?"]), value);
+    assert_eq!(node.succeeds(&["kv", "get", "dir/a b?"]), format!("{value}\n"));
     assert!(node.succeeds(&["kv", "ls", "-r"]).contains("line 1\\n\\u001b[31m"));
     assert!(node.fails(&["kv", "put", "/dir/a b?", "x", "--if-absent"]).contains("already exists"));
     assert!(node.fails(&["kv", "get", "dir"]).contains("is a directory"));

@@ -63,15 +63,15 @@ fn control_characters_reach_neither_terminals_nor_the_log() {
         node.succeeds(&["why", "crash"]).contains(r"\u001b[2J").then_some(())
     });
     eventually("the host in Punycode", || {
-        node.succeeds(&["certificates"]).contains("xn--bcher-kva.test").then_some(())
+        node.succeeds(&["certificate", "ls"]).contains("xn--bcher-kva.test").then_some(())
     });
     let commands = [
         "why crash",
         "why crash --json",
-        "versions crash",
-        "history crash",
-        "jobs",
-        "certificates",
+        "app versions crash",
+        "app history crash",
+        "job ls",
+        "certificate ls",
     ];
     let printed =
         commands.map(|command_line| node.succeeds(&command_line.split(' ').collect::<Vec<_>>()));

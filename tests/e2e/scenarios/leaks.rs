@@ -40,7 +40,7 @@ fn logins_return_the_memory_of_their_password_checks() {
         sh(node.root(), &script).trim().parse().unwrap()
     };
     let before = anonymous_kib();
-    let added = node.bramble_with_input(&["user", "add", "joe", "admin"], b"joe-password");
+    let added = node.bramble_with_input(&["user", "create", "joe", "admin"], b"joe-password");
     assert!(added.status.success(), "{added:?}");
     // A new token changes the user, so the next request checks the password again.
     for login in 0..12 {

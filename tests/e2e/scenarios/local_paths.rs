@@ -95,8 +95,8 @@ fn root_binds_exactly_the_projects_paths_and_backups_include_them() {
     node.succeeds(&["rm", "shop/thief", "--wait"]);
 
     let backups = node.root().join("backups");
-    let full = ["backup", "--all", text(&backups), "--unencrypted", "--pause"];
-    assert!(node.fails(&full[..4]).contains("Add --pause"));
+    let full = ["backup", "create", "--all", text(&backups), "--unencrypted", "--pause"];
+    assert!(node.fails(&full[..5]).contains("Add --pause"));
     let task = node.tasks("shop/web")[0]["id"].clone();
     assert_eq!(node.succeeds(&full).matches("paused").count(), 2);
     eventually("the task after the pause", || {
@@ -105,10 +105,10 @@ fn root_binds_exactly_the_projects_paths_and_backups_include_them() {
             .find(|new| new["state"] == "TASK_RUNNING" && new["id"] != task)
             .cloned()
     });
-    let partial = ["backup", "--all", "--unencrypted", "--exclude", text(&directory)];
+    let partial = ["backup", "create", "--all", "--unencrypted", "--exclude", text(&directory)];
     assert!(
         node.succeeds(
-            &[&partial[..2], &[text(&node.root().join("partial"))], &partial[2..]].concat()
+            &[&partial[..3], &[text(&node.root().join("partial"))], &partial[3..]].concat()
         )
         .contains("was excluded")
     );

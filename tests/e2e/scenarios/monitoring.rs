@@ -219,7 +219,7 @@ fn a_node_shows_its_version_and_the_usage_of_its_disk() {
         (!width.starts_with("0%")).then(|| page.clone())
     });
     assert!(page.contains(&format!("<dd>{version}</dd>")), "{page}");
-    assert!(node.succeeds(&["nodes"]).contains(version));
+    assert!(node.succeeds(&["node", "ls"]).contains(version));
     assert!(node.succeeds(&["inspect", &node.name]).contains(version));
 }
 

@@ -83,7 +83,7 @@ fn an_app_on_a_network_is_shown_with_its_address_and_open_ports() {
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     let address = || node.running("shop/db", 1)[0]["ipAddresses"][0]["ipAddress"].clone();
     assert_eq!(address(), "10.176.0.2");
-    let (ps, apps) = (succeeds(&node, "ps"), succeeds(&node, "apps"));
+    let (ps, apps) = (succeeds(&node, "ps"), succeeds(&node, "app ls"));
     assert!(row(&ps).contains(&"31501") && row(&ps).ends_with(&["10.176.0.2", "back"]), "{ps}");
     assert!(row(&apps).ends_with(&["10401,10402", "back"]), "{apps}");
     assert_eq!(row(&succeeds(&node, "network ls")), ["back", "no", "-", "/shop/db"]);

@@ -172,19 +172,19 @@ fn commands_support_pods() {
         assert!(output.status.success(), "{arguments:?}: {output:?}");
         String::from_utf8_lossy(&output.stdout).to_string()
     };
-    assert_eq!(run(&["deploy", "--wait", &path]), "done\n");
+    assert!(run(&["deploy", "--wait", &path]).ends_with("done\n"));
     // The same definition again changes nothing, and is accepted although the pod exists.
     run(&["deploy", "--wait", &path]);
-    let pods = run(&["pods"]);
+    let pods = run(&["pod", "ls"]);
     assert!(pods.contains("/quiet") && pods.contains("stable") && pods.contains("a,b"), "{pods}");
-    assert!(run(&["apps"]).contains("/quiet"));
+    assert!(run(&["app", "ls"]).contains("/quiet"));
     let ps = run(&["ps"]);
     assert_eq!(ps.lines().filter(|line| line.contains("/quiet")).count(), 2, "{ps}");
-    assert_eq!(run(&["scale", "--wait", "quiet=2"]), "done\n");
+    assert!(run(&["scale", "--wait", "quiet=2"]).ends_with("done\n"));
     assert_eq!(status(&node, "quiet")["instances"].as_array().map(Vec::len), Some(2));
     assert!(run(&["why", "quiet"]).contains("no problems found"));
     assert_eq!(run(&["logs", "quiet"]), "", "the logs of all containers are empty");
     run(&["rm", "--wait", "quiet"]);
-    assert_eq!(run(&["pods"]).lines().count(), 1, "only the header is left");
+    assert_eq!(run(&["pod", "ls"]).lines().count(), 1, "only the header is left");
     node.wait_clean();
 }

@@ -1,7 +1,6 @@
 //! Compose projects, `docker run` commands and jobs on networks.
 
-use bramble_tests::{BusyboxImage, Node, Release, e2e, eventually, succeed};
-use nix::sys::signal::Signal;
+use bramble_tests::{BusyboxImage, Node, e2e, eventually, succeed};
 use serde_json::{Value, json};
 use std::process::{Command, Output};
 
@@ -23,14 +22,7 @@ fn start(node: &mut Node) {
 fn started() -> Node {
     let mut node = prepared();
     start(&mut node);
-    wait_for_networks(&node);
     node
-}
-
-fn wait_for_networks(node: &Node) {
-    eventually("support for networks", || {
-        (node.get("/v1/bramble/tunnels")["supported"] == true).then_some(())
-    });
 }
 
 /// Returns a network namespace at the other end of the node's link.
@@ -170,7 +162,6 @@ networks: {back: {internal: true}}";
 fn the_cli_and_the_web_ui_refuse_files_that_cannot_work() {
     let node = Node::start();
     node.load(&bramble_tests::BusyboxImage::new("app", &["sleep", "1000"]));
-    wait_for_networks(&node);
     let api_port = &node.get("/v2/info")["http_config"]["http_port"];
     let external = "services: {a: {image: app, scale: 0}}\n\
                     networks: {default: {external: true, name: proxy}}";
@@ -215,61 +206,4 @@ fn runs_and_jobs_join_networks() {
         node.api("PUT", "/v1/bramble/jobs/dump", Some(&displayed)).expect(200);
         assert!(run("job run dump").contains("db\n"), "{job}");
     }
-}
-
-#[e2e(full, seconds = 30)]
-fn a_project_of_the_previous_release_moves_to_its_network() {
-    let previous = Release::BeforeNetworks.binary();
-    let file = "services:
-  web: {image: app, command: sh /serve web 80, ports: ['8001:80'], environment: [DB=db:5432],
-    depends_on: [db], healthcheck: {test: 'wget -qO- http://db:5432/', interval: 1s}}
-  db: {image: app, volumes: ['data:/data'],
-    command: \"sh -c 'echo -n x >> /data/starts; exec sh /serve $$(cat /data/starts) 5432'\"}";
-    let mut node = prepared();
-    node.set_program(&previous);
-    start(&mut node);
-    let mut old_deploy = node.inside(&previous.display().to_string());
-    old_deploy.arg("--run-dir").arg(node.run_dir());
-    old_deploy.args(["deploy", &write(&node, "shop", file), "--wait"]);
-    succeed(old_deploy);
-    let tasks =
-        |node: &Node| ["shop/web", "shop/db"].map(|app| node.running(app, 1)[0]["id"].clone());
-    let containers = || {
-        ["web", "db"]
-            .map(|app| node.get(&format!("/v2/apps/shop/{app}"))["app"]["container"].clone())
-    };
-    let translated = containers();
-
-    // The new CLI deploys to the old cluster as before, and refuses a second `db:5432`.
-    let new_deploy = |project: &str, text: &str| {
-        let mut command = node.inside(&bramble_tests::bramble().display().to_string());
-        command.arg("--run-dir").arg(node.run_dir());
-        command.args(["deploy", &write(&node, project, text), "--wait"]).output().expect("it runs")
-    };
-    let output = new_deploy("shop", file);
-    assert!(output.status.success() && notes(&output).contains("Upgrade all"), "{output:?}");
-    assert_eq!(containers(), translated);
-    let before = tasks(&node);
-    let starts = eventually("db", || fetch_from_app(&node, "shop/web", "db:5432"));
-    let output = new_deploy("blog", &file.replace("8001", "8002"));
-    assert!(!output.status.success() && notes(&output).contains("/shop/db"), "{output:?}");
-
-    node.stop(Signal::SIGTERM);
-    node.set_program(&bramble_tests::bramble());
-    node.set_env("BRAMBLE_UPDATE_GRACE", "1s");
-    node.up();
-    wait_for_networks(&node);
-    assert_reaches(&node, "shop/web", "db:5432", &starts);
-    assert_eq!(tasks(&node), before);
-
-    let notes = deploy(&node, "shop", file);
-    assert!(notes.contains("move to networks") && notes.contains("service port 5432"), "{notes}");
-    assert_reaches(&node, "shop/web", "db:5432", &format!("{starts}x"));
-    let lan = neighbor(&node);
-    assert_eq!(eventually("web", || fetch_from_host(&lan, &format!("{NODE}:8001"))), "web");
-    assert_eq!(node.running("shop/db", 1)[0]["ports"], json!([]));
-    assert_eq!(fetch_from_host(&node, &format!("{NODE}:5432")), None);
-    let moved = tasks(&node);
-    assert!(!deploy(&node, "shop", file).contains("move to networks"));
-    assert_eq!(tasks(&node), moved);
 }

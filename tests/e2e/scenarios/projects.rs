@@ -1,7 +1,6 @@
 //! Compose projects keep their own apps and data.
 
-use bramble_tests::{BusyboxImage, Node, Release, e2e, eventually, succeed};
-use nix::sys::signal::Signal;
+use bramble_tests::{BusyboxImage, Node, e2e, eventually, succeed};
 use serde_json::Value;
 
 /// Write `PROJECT/docker/compose.yaml`. Each start of `db` appends the project's name to its
@@ -89,37 +88,4 @@ fn an_unnamed_project_does_not_take_over_the_data_of_another() {
     node.succeeds(&["deploy", &moved, "--wait", "--project-name", "docker"]);
     node.succeeds(&["deploy", &moved, "--wait"]);
     assert_eq!(node.running("docker/db", 1)[0]["id"], task);
-}
-
-#[e2e(full)]
-fn a_project_of_the_previous_release_keeps_its_id_and_data() {
-    let previous = Release::BeforeNetworks.binary();
-    let mut node = Node::builder().prepare();
-    node.set_program(&previous);
-    node.up();
-    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
-    let photos = compose_file(&node, "photos", &["web"]);
-    let mut deploy = node.inside(&previous.display().to_string());
-    deploy.arg("--run-dir").arg(node.run_dir()).args(["deploy", &photos, "--wait"]);
-    succeed(deploy);
-    assert_eq!(data(&node, "docker/db"), "photos\n");
-    node.stop(Signal::SIGTERM);
-    node.set_program(&bramble_tests::bramble());
-    node.set_env("BRAMBLE_UPDATE_GRACE", "1s");
-    node.up();
-    eventually("support for networks", || {
-        (node.get("/v1/bramble/tunnels")["supported"] == true).then_some(())
-    });
-
-    // The project moves to its network, which restarts it once.
-    node.succeeds(&["deploy", &photos, "--wait"]);
-    let task = node.running("docker/db", 1)[0]["id"].clone();
-    node.succeeds(&["deploy", &photos, "--wait"]);
-    assert_eq!(node.running("docker/db", 1)[0]["id"], task, "an unchanged file restarts nothing");
-    node.succeeds(&["deploy", &compose_file(&node, "papers", &["web"]), "--wait"]);
-    assert_eq!(app_ids(&node), ["/docker/db", "/docker/web", "/papers/db", "/papers/web"]);
-    assert_eq!(
-        [data(&node, "docker/db"), data(&node, "papers/db")],
-        ["photos\nphotos\n", "papers\n"]
-    );
 }

@@ -49,9 +49,9 @@ fn runs(node: &Node, id: &str, image: &str, message: &str) {
 }
 
 fn says(node: &Node, id: &str, message: &str) {
-    node.running(id, 1);
+    let task = node.running(id, 1).remove(0);
     let stdout = eventually("its output", || {
-        let output = node.bramble(&["logs", id]);
+        let output = node.bramble(&["logs", task["id"].as_str().unwrap()]);
         let text = String::from_utf8_lossy(&output.stdout).trim().to_string();
         (!text.is_empty()).then_some(text)
     });

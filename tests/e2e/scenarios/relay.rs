@@ -154,8 +154,8 @@ fn a_disconnected_agent_reports_its_local_tasks() {
         let output = cluster.command(args).output().expect("the command runs");
         assert!(output.status.success(), "{args:?}: {output:?}");
     }
-    for args in ["status", "apps"].map(|args| [args]) {
-        let output = cluster.command(&args).output().expect("the command runs");
+    for args in [&["status"][..], &["app", "ls"]] {
+        let output = cluster.command(args).output().expect("the command runs");
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(
             !output.status.success() && stderr.contains("is unreachable"),
@@ -223,7 +223,7 @@ fn a_follower_proxies_every_request_to_the_leader() {
     let deployed = second.bramble(&["deploy", compose.to_str().unwrap()]);
     let error = String::from_utf8_lossy(&deployed.stderr);
     assert!(error.contains(&message) && !error.contains("unreachable"), "{error}");
-    let nodes = second.bramble(&["nodes"]);
+    let nodes = second.bramble(&["node", "ls"]);
     assert!(String::from_utf8_lossy(&nodes.stderr).contains("warning: no leader"), "{nodes:?}");
     let table = String::from_utf8_lossy(&nodes.stdout);
     assert!(table.contains("unknown") && !table.contains("disconnected"), "{table}");

@@ -116,7 +116,7 @@ fn scaling_keeps_volumes_and_a_wipe_removes_them() {
         let output = node.bramble(&["volume", "ls"]);
         String::from_utf8(output.stdout).expect("text")
     };
-    for state in ["in use", "retained", "orphaned", "10.5MB"] {
+    for state in ["in use", "retained", "orphaned", "10 MiB"] {
         assert!(listing().contains(state), "{state} in {}", listing());
     }
     let used = volume_id(&node.running("db", 1)[0]);

@@ -26,7 +26,7 @@ fn a_scheduled_backup_is_restored_by_bramble_and_by_plain_restic() {
     let server = ResticServer::start(&old, &old.root().join("server"));
     let workloads = Workloads::deploy(&old, "second");
     old.load(&restic_image(&["restic"]));
-    old.succeeds(&["agents", "set", "second", "--role", "storage"]);
+    old.succeeds(&["node", "set", "second", "--role", "storage"]);
     let (environment, passphrase) = (env_file(&old, PASSWORD), passphrase_file(&old));
     let access = [
         "--repository",
@@ -38,7 +38,7 @@ fn a_scheduled_backup_is_restored_by_bramble_and_by_plain_restic() {
         "--passphrase-file",
         text(&passphrase),
     ];
-    let schedule = [&["backups", "schedule"], &access[..]].concat();
+    let schedule = [&["backup", "schedule"], &access[..]].concat();
     assert!(old.fails(&schedule).contains("--pause stops their apps"));
     let output = old.bramble(&[&schedule[..], &["--pause"]].concat());
     assert!(
@@ -64,7 +64,7 @@ fn a_scheduled_backup_is_restored_by_bramble_and_by_plain_restic() {
     );
 
     old.api("PATCH", "/v1/bramble/agents/second", Some(r#"{"roles": []}"#)).expect(200);
-    old.succeeds(&["backups", "run"]);
+    old.succeeds(&["backup", "run"]);
     let directory = server.directory.parent().unwrap().to_path_buf();
     drop((server, second));
     old.down();
@@ -100,7 +100,7 @@ fn a_partial_backup_raises_an_alert_and_displaces_no_complete_one() {
     let (environment, passphrase, host_dir) =
         (env_file(&node, PASSWORD), passphrase_file(&node), format!("first:{}", text(&media)));
     node.succeeds(&[
-        "backups",
+        "backup",
         "schedule",
         "--repository",
         text(&disk),
@@ -131,15 +131,15 @@ fn a_partial_backup_raises_an_alert_and_displaces_no_complete_one() {
         .unwrap()
         .len()
     };
-    let (complete, count) = (node.succeeds(&["backups", "ls"]), snapshots());
+    let (complete, count) = (node.succeeds(&["backup", "ls"]), snapshots());
 
     sh(node.root(), "rmdir media");
     for name in ["near", "far"] {
         node.shell(name, "echo partial > data/file");
     }
-    assert!(node.fails(&["backups", "run"]).contains("failed to back up the directory first:"));
+    assert!(node.fails(&["backup", "run"]).contains("failed to back up the directory first:"));
     assert!(alert(&node, "backup-failed").is_some() && snapshots() > count);
-    assert_eq!(node.succeeds(&["backups", "ls"]), complete);
+    assert_eq!(node.succeeds(&["backup", "ls"]), complete);
     for name in ["near", "far"] {
         let printed = node.get(SCHEDULE)["lastSuccess"].take();
         node.succeeds(&["restore", "--volume", name, "--backup", printed.as_str().unwrap()]);
@@ -149,11 +149,11 @@ fn a_partial_backup_raises_an_alert_and_displaces_no_complete_one() {
     }
 
     let first = node.get(SCHEDULE)["lastSuccess"].clone();
-    node.succeeds(&["backups", "schedule", "--reset-contents", "--cron", "R1//PT1S"]);
+    node.succeeds(&["backup", "schedule", "--reset-contents", "--cron", "R1//PT1S"]);
     eventually("a backup at its time", || {
         (node.get(SCHEDULE)["lastSuccess"] != first).then_some(())
     });
-    node.succeeds(&["backups", "unschedule"]);
+    node.succeeds(&["backup", "unschedule"]);
     assert!(
         alert(&node, "backup-failed").is_none()
             && !node.succeeds(&["secret", "ls"]).contains("bramble-backup")
@@ -166,7 +166,7 @@ fn schedule_locally(node: &Node) -> PathBuf {
     node.load(&restic_image(&["restic"]));
     sh(node.root(), "mkdir disk");
     let disk = node.root().join("disk");
-    let mut command = node.command(&["backups", "schedule", "--live", "--restic-image", "restic"]);
+    let mut command = node.command(&["backup", "schedule", "--live", "--restic-image", "restic"]);
     command.arg("--repository").arg(&disk).arg("--env-file").arg(env_file(node, PASSWORD));
     command.arg("--passphrase-file").arg(passphrase_file(node));
     succeed(command);
@@ -178,15 +178,15 @@ fn neither_a_setting_nor_the_next_backup_removes_an_earlier_one_of_the_day() {
     let node = Node::builder().name("first").arg("--allow-host-volumes").start();
     node.succeeds(&["volume", "create", "db", "--node", "first"]);
     schedule_locally(&node);
-    node.succeeds(&["backups", "schedule", "--restic-memory", "512", "--keep-daily", "0"]);
+    node.succeeds(&["backup", "schedule", "--restic-memory", "512", "--keep-daily", "0"]);
     let last = node.get(SCHEDULE)["lastSuccess"].clone();
-    node.succeeds(&["backups", "schedule", "--keep-daily", "1", "--cron", "R1//PT1S"]);
+    node.succeeds(&["backup", "schedule", "--keep-daily", "1", "--cron", "R1//PT1S"]);
     eventually("a backup at its time", || {
         (node.get(SCHEDULE)["lastSuccess"] != last).then_some(())
     });
-    node.succeeds(&["backups", "pause"]);
+    node.succeeds(&["backup", "pause"]);
     let stored: Vec<Value> =
-        serde_json::from_str(&node.succeeds(&["backups", "ls", "--json"])).unwrap();
+        serde_json::from_str(&node.succeeds(&["backup", "ls", "--json"])).unwrap();
     assert!(stored.len() >= 3, "{stored:?}");
 
     node.api("PATCH", SCHEDULE, Some(r#"{"image": "gone", "memoryMib": 999999}"#)).expect(200);
@@ -208,7 +208,7 @@ fn a_backup_keeps_the_lock_of_another_restic_on_its_host() {
         other.env("RESTIC_REPOSITORY", &disk).env("RESTIC_PASSWORD", PASSWORD).spawn().unwrap();
     let is_locked = || !sh(&disk, "ls locks").is_empty();
     eventually("the lock of the other restic", || is_locked().then_some(()));
-    node.succeeds(&["backups", "run"]);
+    node.succeeds(&["backup", "run"]);
     assert!(is_locked());
     other.kill().and_then(|()| other.wait()).unwrap();
 }
@@ -219,10 +219,10 @@ fn a_wrong_password_or_an_empty_retention_replaces_nothing() {
     schedule_locally(&node);
     let secrets = node.succeeds(&["secret", "ls", "--json"]);
     let error =
-        node.fails(&["backups", "schedule", "--env-file", text(&env_file(&node, "another"))]);
+        node.fails(&["backup", "schedule", "--env-file", text(&env_file(&node, "another"))]);
     assert!(error.contains("nothing was changed") && error.contains("wrong password"), "{error}");
     assert_eq!(node.succeeds(&["secret", "ls", "--json"]), secrets);
     let retention = r#"{"keepDaily": 0, "keepWeekly": 0, "keepMonthly": 0}"#;
     assert!(node.api("PATCH", SCHEDULE, Some(retention)).expect(422).body.contains("keepDaily"));
-    node.succeeds(&["backups", "run"]);
+    node.succeeds(&["backup", "run"]);
 }

@@ -36,7 +36,7 @@ fn expected_output(password: &str) -> String {
 }
 
 pub(crate) fn put(node: &Node, name: &str, value: &[u8]) -> String {
-    let output = node.bramble_with_input(&["secret", "put", name], value);
+    let output = node.bramble_with_input(&["secret", "create", name], value);
     assert!(output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
@@ -328,7 +328,7 @@ fn full_secrets_do_not_keep_the_cluster_from_storing_its_own() {
     let (mut number, mut bytes) = (0, 64 * 1024);
     while bytes > 0 {
         let name = format!("filler-{number}");
-        let output = node.bramble_with_input(&["secret", "put", &name], &vec![b'x'; bytes]);
+        let output = node.bramble_with_input(&["secret", "create", &name], &vec![b'x'; bytes]);
         if output.status.success() { number += 1 } else { bytes /= 2 }
     }
     assert!(number >= 60, "{number}");

@@ -64,12 +64,12 @@ fn a_canary_is_promoted() {
     let locked = node.api("PUT", "/v2/apps/web", Some(r#"{"instances":3}"#));
     assert_eq!(locked.status, 409, "{}", locked.body);
 
-    let done = node.bramble(&["promote", "web", "--wait"]);
-    assert_eq!(String::from_utf8_lossy(&done.stdout), "done\n", "{done:?}");
+    let done = node.bramble(&["deployment", "promote", "web", "--wait"]);
+    assert!(String::from_utf8_lossy(&done.stdout).ends_with("/web: done\n"), "{done:?}");
     let after = ids(&node.running("web", 2));
     assert!(before.iter().all(|id| !after.contains(id)), "all of them are new: {after:?}");
     assert!(after.iter().any(|id| with_canary.contains(id)), "the canary stays: {after:?}");
-    let second_promote = node.bramble(&["promote", "web"]);
+    let second_promote = node.bramble(&["deployment", "promote", "web"]);
     assert_eq!(second_promote.status.code(), Some(1), "{second_promote:?}");
     assert!(
         stderr_of(&second_promote).contains("no deployment of web is in progress"),
@@ -82,8 +82,8 @@ fn a_canary_is_withdrawn_and_the_old_tasks_never_notice() {
     let (node, before) = node_running_version_one();
     let output = deploy(&node, &version(TWO, json!({ "BRAMBLE_CANARY": "1" })));
     assert_eq!(output.status.code(), Some(EXIT_AWAITING_PROMOTION), "{output:?}");
-    let done = node.bramble(&["withdraw", "/web", "--wait"]);
-    assert_eq!(String::from_utf8_lossy(&done.stdout), "done\n", "{done:?}");
+    let done = node.bramble(&["deployment", "withdraw", "/web", "--wait"]);
+    assert!(String::from_utf8_lossy(&done.stdout).ends_with("/web: done\n"), "{done:?}");
     node.deployed();
     assert_eq!(ids(&node.running("web", 2)), before);
     let app = node.get("/v2/apps/web")["app"].clone();
@@ -200,10 +200,10 @@ fn a_rollback_skips_a_withdrawn_canary() {
     }
     let canary = deploy(&node, &version("sleep 10003", json!({ "BRAMBLE_CANARY": "1" })));
     assert_eq!(canary.status.code(), Some(EXIT_AWAITING_PROMOTION), "{canary:?}");
-    node.succeeds(&["withdraw", "web", "--wait"]);
-    let versions = node.succeeds(&["versions", "web"]);
+    node.succeeds(&["deployment", "withdraw", "web", "--wait"]);
+    let versions = node.succeeds(&["app", "versions", "web"]);
     assert!(versions.contains("cmd,labels"), "{versions}");
-    node.succeeds(&["rollback", "web", "--wait"]);
+    node.succeeds(&["app", "rollback", "web", "--wait"]);
     assert_eq!(node.get("/v2/apps/web")["app"]["cmd"], ONE);
 }
 
@@ -214,12 +214,12 @@ fn a_rollback_never_selects_a_stopped_version() {
     assert!(deploy(&node, &works_at_once(ONE)).status.success());
     node.succeeds(&["stop", "web", "--wait"]);
     node.succeeds(&["start", "web", "--wait"]);
-    let refused = node.bramble(&["rollback", "web"]);
+    let refused = node.bramble(&["app", "rollback", "web"]);
     assert!(stderr_of(&refused).contains("no earlier working version"), "{refused:?}");
 
     node.succeeds(&["stop", "web", "--wait"]);
     assert!(deploy(&node, &works_at_once(TWO)).status.success());
-    node.succeeds(&["rollback", "web", "--wait"]);
+    node.succeeds(&["app", "rollback", "web", "--wait"]);
     let app = &node.get("/v2/apps/web")["app"];
     assert_eq!((&app["cmd"], &app["instances"]), (&json!(ONE), &json!(2)));
 }

@@ -47,7 +47,7 @@ impl Trial {
         let mut banner = String::new();
         BufReader::new(node.stdout.as_mut().unwrap()).read_line(&mut banner).unwrap();
         self.url = banner.split_once("TRIAL MODE: ").expect(&banner).1.trim().into();
-        self.until(&["nodes"], "master,agent");
+        self.until(&["node", "ls"], "master,agent");
     }
 
     fn client(&self, arguments: &[&str]) -> Command {

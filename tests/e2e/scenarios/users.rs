@@ -29,7 +29,7 @@ fn a_login_follows_the_api_to_its_new_port() {
     node.connect(&format!("{ADDRESS}/24"));
     node.up();
     assert!(
-        node.bramble_with_input(&["user", "add", "joe", "admin"], PASSWORD.as_bytes())
+        node.bramble_with_input(&["user", "create", "joe", "admin"], PASSWORD.as_bytes())
             .status
             .success()
     );
@@ -45,13 +45,13 @@ fn a_login_follows_the_api_to_its_new_port() {
         node.succeeds(&["settings", &format!("api-port={port}")]);
         // Another port than the usual two is found by mDNS, which the node announces soon after its start.
         let found = bramble_tests::eventually("the API", || {
-            let output = run_remotely(&node, &["apps"], "");
+            let output = run_remotely(&node, &["app", "ls"], "");
             output.status.success().then(|| combined_output(&output))
         });
         assert!(found.contains(&format!("the API has moved to {ADDRESS}:{port}")), "{found}");
     }
     remotely(&["settings", "api-port=9124"]);
-    assert!(!remotely(&["apps"]).contains("moved"));
+    assert!(!remotely(&["app", "ls"]).contains("moved"));
 }
 
 #[e2e(slots = 2, seconds = 20)]
@@ -66,7 +66,7 @@ fn a_user_logs_in_from_another_host() {
             && combined_output(&without_users).contains("bramble user create"),
         "{without_users:?}"
     );
-    let added = node.bramble_with_input(&["user", "add", "joe", "operate"], PASSWORD.as_bytes());
+    let added = node.bramble_with_input(&["user", "create", "joe", "operate"], PASSWORD.as_bytes());
     assert!(added.status.success(), "{added:?}");
 
     let ca_fingerprint = succeed(node.command(&["ca", "--fingerprint"]));
@@ -93,12 +93,13 @@ fn a_user_logs_in_from_another_host() {
     let app = r#"{"id": "/web", "cmd": "sleep 1000", "cpus": 0.1, "mem": 16}"#;
     let deployed = run_remotely(&node, &["deploy", "-", "--wait"], app);
     assert!(deployed.status.success(), "{deployed:?}");
-    assert!(combined_output(&run_remotely(&node, &["apps"], "")).contains("/web"));
+    assert!(combined_output(&run_remotely(&node, &["app", "ls"], "")).contains("/web"));
     let error = combined_output(&run_remotely(&node, &["user", "rm", "ann"], ""));
     assert!(error.contains("needs the 'admin' role on /"), "{error}");
 
     // Jobs belong to no group, so the error names the permission that would cover them.
-    let added = node.bramble_with_input(&["user", "add", "sam", "operate:/shop"], b"sam-password");
+    let added =
+        node.bramble_with_input(&["user", "create", "sam", "operate:/shop"], b"sam-password");
     assert!(added.status.success(), "{added:?}");
     let job = r#"{"name": "report", "command": "true", "schedule": "R//P1D"}"#;
     let mut curl = node.inside("curl");
@@ -142,17 +143,17 @@ fn a_user_logs_in_from_another_host() {
     let certificate = std::fs::read(node.root().join("certificate.pem")).expect("a certificate");
     let pair = [certificate, std::fs::read(&next).expect("a key")].concat();
     let invalid_put =
-        node.bramble_with_input(&["secret", "put", "https-authority", "-"], b"no authority");
+        node.bramble_with_input(&["secret", "create", "https-authority", "-"], b"no authority");
     assert!(
         !invalid_put.status.success() && combined_output(&invalid_put).contains("PEM"),
         "{invalid_put:?}"
     );
-    let valid_put = node.bramble_with_input(&["secret", "put", "https-authority", "-"], &pair);
+    let valid_put = node.bramble_with_input(&["secret", "create", "https-authority", "-"], &pair);
     assert!(valid_put.status.success(), "{valid_put:?}");
     let login = || std::fs::read_to_string(node.root().join("home/.config/bramble/logins.json"));
     let before = login().expect("a login");
     for _ in 0..2 {
-        assert!(combined_output(&run_remotely(&node, &["apps"], "")).contains("/web"));
+        assert!(combined_output(&run_remotely(&node, &["app", "ls"], "")).contains("/web"));
         assert_ne!(login().expect("a login"), before, "the login stores the new CA");
     }
 
@@ -162,7 +163,10 @@ fn a_user_logs_in_from_another_host() {
     assert_ne!(fingerprint, ca_fingerprint);
     for (fingerprint, should_succeed) in [(&fingerprint, true), (&ca_fingerprint, false)] {
         let mut command = node.inside(&bramble_tests::bramble().display().to_string());
-        command.args(["apps", "--url", &url]).env("HOME", "/nowhere").env_remove("XDG_CONFIG_HOME");
+        command
+            .args(["app", "ls", "--url", &url])
+            .env("HOME", "/nowhere")
+            .env_remove("XDG_CONFIG_HOME");
         command.env("BRAMBLE_TOKEN", token.trim()).env("BRAMBLE_FINGERPRINT", fingerprint.trim());
         let output = command.output().expect("it runs");
         assert_eq!(output.status.success(), should_succeed, "{output:?}");
@@ -180,7 +184,7 @@ fn an_open_api_does_not_let_anonymous_clients_become_administrators() {
     let mut node = Node::builder().arg("--open-api").prepare();
     node.connect(&format!("{ADDRESS}/24"));
     node.up();
-    let added = node.bramble_with_input(&["user", "add", "joe", "admin"], PASSWORD.as_bytes());
+    let added = node.bramble_with_input(&["user", "create", "joe", "admin"], PASSWORD.as_bytes());
     assert!(added.status.success(), "{added:?}");
     let status = |method: &str, path: &str, credentials: &[&str]| {
         let mut curl = node.inside("curl");
@@ -262,7 +266,7 @@ fn a_token_is_never_replaced_and_a_role_can_be_removed() {
     node.succeeds(&["user", "create", "joe", "view", "operate:/shop", "--no-password"]);
     let token = node.succeeds(&["user", "token", "joe", "ci"]);
     assert!(node.fails(&["user", "token", "joe", "ci"]).contains("already has a token named ci"));
-    let mut apps = node.command(&["apps"]);
+    let mut apps = node.command(&["app", "ls"]);
     apps.env("BRAMBLE_URL", "http://127.0.0.1:8080").env("BRAMBLE_TOKEN", token.trim());
     succeed(apps);
 

@@ -138,7 +138,7 @@ fn removing_a_running_owner_loses_no_write() {
     assert!(
         node.api("DELETE", "/v1/bramble/nodes/second", None).expect(409).body.contains("--force")
     );
-    node.succeeds(&["rm-node", "second", "--yes"]);
+    node.succeeds(&["node", "rm", "second", "--yes"]);
     assert_eq!(node.shell("app", "cat data/late"), "late\n");
 }
 
@@ -152,7 +152,7 @@ fn a_former_owner_keeps_its_data_usable_and_reports_it() {
     eventually("an alert", || alert(&node, "storage"));
 
     // A draining node gets no new copy, so its diverged snapshot is its newest data.
-    node.succeeds(&["drain", "first"]);
+    node.succeeds(&["node", "drain", "first"]);
     node.succeeds(&["volume", "failover", "db"]);
     let diverged = snapshot_of_kind(&node, "db", "diverged");
     assert!(
@@ -163,8 +163,8 @@ fn a_former_owner_keeps_its_data_usable_and_reports_it() {
     let unavailable = eventually("an alert", || alert(&node, "volume-unavailable"));
     assert!(unavailable["what"].as_str().unwrap().contains("first has a copy"), "{unavailable}");
     assert!(node.fails(&["volume", "export", "db"]).contains(&format!("--snapshot {diverged}")));
-    node.succeeds(&["rm-node", "second", "--yes"]);
-    node.succeeds(&["undrain", "first"]);
+    node.succeeds(&["node", "rm", "second", "--yes"]);
+    node.succeeds(&["node", "undrain", "first"]);
     assert_eq!(node.shell("app", "cat data/late"), "late\n");
     assert_intact(&node);
     sh(&node.run_dir(), "grep inner volumes/*/*-diverged/nested/file");

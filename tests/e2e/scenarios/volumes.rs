@@ -103,7 +103,7 @@ fn a_plain_volume_is_shared_imported_exported_and_moved_with_its_metadata() {
     node.succeeds(&["volume", "rollback", "shared", &replaced]);
     assert_eq!(node.shell("one", "ls data"), "old\n");
     node.succeeds(&["volume", "rm", "shared", "--snapshot", &replaced]);
-    node.succeeds(&["drain", "second", "--move-volumes", "--wait"]);
+    node.succeeds(&["node", "drain", "second", "--move-volumes", "--wait"]);
     assert_eq!(agent_of(&node, "one"), before);
     node.load(&BusyboxImage::new("tool", &["true"]));
     assert_eq!(
@@ -162,10 +162,10 @@ fn a_replicated_volume_is_idle_when_unchanged_survives_being_full_and_fails_over
     assert_eq!(listed(&node), listing);
     let replaced = snapshot_of_kind(&node, "db", "replaced");
     node.succeeds(&["volume", "rm", "db", "--snapshot", &replaced]);
-    node.succeeds(&["drain", "first", "--wait"]);
+    node.succeeds(&["node", "drain", "first", "--wait"]);
     assert_eq!(node.volume("db")["host"], "second");
     assert_eq!(listed(&node), listing);
-    node.succeeds(&["undrain", "first"]);
+    node.succeeds(&["node", "undrain", "first"]);
     node.replicated("db");
 
     // The owner's agent dies, and its task goes on writing.
@@ -229,7 +229,7 @@ fn a_restored_cluster_adopts_volumes_by_their_ids() {
     let (backup, passphrase) = (old.root().join("backup"), old.root().join("passphrase"));
     std::fs::write(&passphrase, "correct horse battery staple").unwrap();
     let arguments = [backup.to_str().unwrap(), "--passphrase-file", passphrase.to_str().unwrap()];
-    old.succeeds(&[&["backup"], &arguments[..]].concat());
+    old.succeeds(&[&["backup", "create"], &arguments[..]].concat());
     create(&old, &volume_app("later", "late", "echo late > data/file; sleep 1000"));
     old.shell("later", "cat data/file");
     let late = old.volume("late")["id"].take();

@@ -92,7 +92,7 @@ fn rollback_goes_to_the_version_before_or_the_one_named() {
     let command =
         || node.get("/v2/apps/web")["app"]["cmd"].as_str().unwrap_or_default().to_string();
     node.bramble_with_input(&["deploy", "-", "--wait"], app("echo one").as_bytes());
-    let no_previous = node.bramble(&["rollback", "web"]);
+    let no_previous = node.bramble(&["app", "rollback", "web"]);
     assert!(!no_previous.status.success());
     assert!(
         String::from_utf8_lossy(&no_previous.stderr).contains("no earlier working version"),
@@ -102,8 +102,11 @@ fn rollback_goes_to_the_version_before_or_the_one_named() {
     for text in ["echo two", "echo three"] {
         node.bramble_with_input(&["deploy", "-", "--wait"], app(text).as_bytes());
     }
-    assert_eq!(stdout_of(node.bramble(&["rollback", "web", "--wait"])), "done\n");
+    assert!(stdout_of(node.bramble(&["app", "rollback", "web", "--wait"])).ends_with(": done\n"));
     assert!(command().starts_with("echo two"));
-    assert_eq!(stdout_of(node.bramble(&["rollback", "web", &first, "--wait"])), "done\n");
+    assert!(
+        stdout_of(node.bramble(&["app", "rollback", "web", &first, "--wait"]))
+            .ends_with(": done\n")
+    );
     assert!(command().starts_with("echo one"));
 }

@@ -2,6 +2,7 @@
 //! pure, how long a file may be. Without tests, nobody would follow them for long.
 
 mod circles;
+mod compatibility;
 mod docs;
 mod patches;
 mod sources;
@@ -122,12 +123,14 @@ fn core_depends_on_nothing_that_does_io() {
     // jiff only does calendar arithmetic: without its features, it reads no clock.
     let allowed = [
         "croner",
+        "encoding_rs",
         "fancy-regex",
         "idna",
         "ipnet",
         "jiff",
         "schemars",
         "serde",
+        "shlex",
         "strsim",
         "thiserror",
     ];
@@ -316,6 +319,36 @@ fn kernel_features_are_covered_by_check_kernel() {
         path.contains("/src/") && runs_on_node && !covered.contains(&path)
     };
     offending("kernel features that check-kernel does not cover", uses(&features, unlisted));
+}
+
+#[test]
+fn commands_with_arguments_are_typed_operations() {
+    // These crates cannot import the operations, or describe how to start this host's own node.
+    let exempt = ["agent/oci/", "image-tools/", "bramble/", "client/src/main.rs", "tests/"];
+    let is_checked =
+        |path: &str| !path.contains("test") && !exempt.iter().any(|top| path.starts_with(top));
+    let mut violations = Vec::new();
+    for source in sources().iter().filter(|source| is_checked(&source.path)) {
+        let lines = code(source).map(|(_, line)| line).filter(|line| !is_comment(line));
+        let text = String::from_iter(lines);
+        let commands = text.split("`bramble ").skip(1).filter_map(|rest| rest.split('`').next());
+        let built = commands.filter(|command| command.contains('{'));
+        violations.extend(built.map(|command| format!("{}: {command}", source.path)));
+    }
+    let has_remedies =
+        |path: &str| path.starts_with("common/core/src/alerts/") || path.ends_with("/what_if.rs");
+    violations.extend(uses(&["`bramble ", "\"bramble "], has_remedies));
+    offending("commands that are built as text; use remedy::Operation", violations);
+}
+
+#[test]
+fn handlers_read_typed_queries() {
+    // These serve all operations, or one whose parameters follow etcd's rules or a page's own.
+    let generic = ["audit.rs", "dispatch.rs", "handlers.rs", "native/kv.rs", "web_ui/views.rs"];
+    let is_handler = |path: &str| {
+        path.strip_prefix("master/api/src/").is_some_and(|file| !generic.contains(&file))
+    };
+    offending("declare the parameter with the operation", uses(&["call.query"], is_handler));
 }
 
 #[test]

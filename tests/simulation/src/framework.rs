@@ -81,7 +81,7 @@ impl Scheduler {
         let Calls { store, frameworks, .. } = &self.calls;
         loop {
             sleep(random(RECONNECT_MS)).await;
-            if store.read(|state| state.supports(level::FRAMEWORKS)) {
+            if store.read(|state| state.level >= level::PREVIOUS_LEVEL) {
                 let outbox = Arc::new(Outbox::default());
                 let result = timeout(random(SESSION_MS), self.session(&outbox)).await;
                 tracing::debug!(self.name, ?result, "subscription ended");

@@ -14,7 +14,6 @@ use bramble_net::{Netlink, NetlinkError};
 use bramble_protocol::gateway::NodeNetwork;
 use election::{Action, Election};
 use interface::{HostAddresses, Interface};
-use std::error::Error;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -208,8 +207,7 @@ impl Controller {
             };
             let delay = if result.is_ok() { OFF_LINK_INTERVAL } else { RETRY_DELAY };
             let alert = result.err().map(|error| {
-                let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-                alert(HostAlertKind::ClusterAddressFailed, format!("{error}{cause}"))
+                alert(HostAlertKind::ClusterAddressFailed, bramble_core::error_chain::chain(&error))
             });
             self.publish(Status { is_holder: false, alert });
             tokio::select! {

@@ -16,7 +16,6 @@ use bramble_net::{
 };
 use bramble_protocol::gateway::{OverlayIdentity, OverlayStatus};
 use std::collections::BTreeSet;
-use std::error::Error;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -56,12 +55,7 @@ impl OverlayError {
             OverlayError::Device(DeviceError::PortInUse { port }) => {
                 alert(HostAlertKind::WireguardPortInUse, port.to_string())
             }
-            _ => {
-                let causes =
-                    std::iter::successors(Some(self as &dyn Error), |cause| (*cause).source());
-                let causes: Vec<String> = causes.map(ToString::to_string).collect();
-                alert(HostAlertKind::OverlayFailed, causes.join(": "))
-            }
+            _ => alert(HostAlertKind::OverlayFailed, bramble_core::error_chain::chain(self)),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Userspace proxy for connections that nftables cannot route.
+//! Routes the connections of the userspace proxy, which gets those that nftables cannot route.
 
 use super::balancer::Connections;
 use super::http::{ClientInfo, HttpProxy};
@@ -6,13 +6,13 @@ use super::plan::{Frontend, Plan, PortKind, Target, Transport};
 use super::reachability::UnreachableNodes;
 use super::wake::{CONNECT_RETRY_DELAY, LISTEN_TIMEOUT, Waker};
 use bramble_core::services::{Cidr, PortExposure, VIP_RANGE};
-use bramble_net::forward_tcp;
+use bramble_net::{Router, forward_tcp, set_socket_options};
 use bramble_protocol::gateway::Traffic;
 use bramble_protocol::secret::Secret;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::{Ip6tOriginalDst, OriginalDst};
 use parking_lot::RwLock;
-use socket2::{SockRef, TcpKeepalive};
+use socket2::SockRef;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -20,7 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -30,10 +30,6 @@ const CONNECTIONS_MAX: usize = 10_000;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of backends tried per client.
 const ATTEMPTS_MAX: usize = 4;
-/// Idle time before TCP keepalive probes start.
-const KEEP_ALIVE: Duration = Duration::from_secs(60);
-/// Delay after an error on a listening socket, since the error may persist.
-const ERROR_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The userspace proxy, shared by all listeners.
 pub(crate) struct Relay {
@@ -122,32 +118,14 @@ impl Relay {
         self.state.read().clone()
     }
 
-    /// Serves the connections of a listener. `port` is the service port. If it is `None`, the port
-    /// comes from each connection's original destination.
-    pub async fn serve(self: Arc<Self>, listener: TcpListener, port: Option<u16>) {
-        loop {
-            let Ok(permit) = self.connection_slots.clone().acquire_owned().await else { return };
-            let Ok((stream, client)) = listener.accept().await else {
-                sleep(ERROR_RETRY_DELAY).await;
-                continue;
-            };
-            let relay = self.clone();
-            tokio::spawn(async move {
-                // Connection errors are ignored because both peers detect them.
-                let _ = relay.proxy_connection(stream, client, port).await;
-                drop(permit);
-            });
-        }
-    }
-
     async fn proxy_connection(
         &self,
         client: TcpStream,
         from: SocketAddr,
-        port: Option<u16>,
+        frontend: Option<Frontend>,
     ) -> io::Result<()> {
-        let destination = match port {
-            Some(port) => SocketAddr::new(client.local_addr()?.ip(), port),
+        let destination = match frontend {
+            Some(_) => client.local_addr()?,
             None => original_destination(&client)?,
         };
         let routing = self.state();
@@ -257,7 +235,7 @@ impl Relay {
 
     /// Selects the backend for a UDP client of a frontend. The client stays with its previous
     /// backend while that backend is still serving.
-    pub fn udp_backend(
+    fn udp_backend(
         &self,
         frontend: Frontend,
         client: IpAddr,
@@ -281,6 +259,31 @@ impl Relay {
     }
 }
 
+/// The traffic that a socket receives.
+pub(super) struct Listener {
+    pub relay: Arc<Relay>,
+    /// `None` for TCP connections that the kernel has redirected from any frontend.
+    pub frontend: Option<Frontend>,
+}
+
+impl Router for Listener {
+    fn connection_slots(&self) -> &Arc<Semaphore> {
+        &self.relay.connection_slots
+    }
+
+    fn connect(
+        &self,
+        client: TcpStream,
+        from: SocketAddr,
+    ) -> impl Future<Output = io::Result<()>> + Send {
+        self.relay.proxy_connection(client, from, self.frontend)
+    }
+
+    fn udp_server(&self, client: SocketAddr, previous: Option<SocketAddr>) -> Option<SocketAddr> {
+        self.relay.udp_backend(self.frontend?, client.ip(), previous)
+    }
+}
+
 /// Returns the connection's destination before the kernel redirected it to the proxy.
 fn original_destination(client: &TcpStream) -> io::Result<SocketAddr> {
     match client.local_addr()? {
@@ -294,11 +297,6 @@ fn original_destination(client: &TcpStream) -> io::Result<SocketAddr> {
             Ok((destination.sin6_addr.s6_addr, u16::from_be(destination.sin6_port)).into())
         }
     }
-}
-
-fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE))
 }
 
 /// Resets the connection, as if nothing listened on the port.

@@ -3,14 +3,13 @@
 //! directly. VIPs always need the rules.
 
 use super::plan::{Frontend, Plan, Transport};
-use super::relay::Relay;
+use super::relay::{Listener, Relay};
 use super::ruleset::{Environment, RelayPorts, Ruleset};
 use super::udp_flows::UdpFlows;
 use bramble_core::model::HostAlert;
 use bramble_core::services::Cidr;
 use bramble_net::{
-    Firewall, Hook, NftError, OwnedTable, WildcardUdpSocket, enable_forwarding, forward_udp,
-    has_table, listen_at, remove_table,
+    Firewall, Hook, NftError, OwnedTable, ProxiedPort, enable_forwarding, has_table, remove_table,
 };
 use bramble_protocol::gateway::DNS_PORT;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +18,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// Delay before nftables is retried after a failure.
@@ -29,10 +27,10 @@ const NFT_RETRY: Duration = Duration::from_secs(60);
 pub(super) struct ServiceListeners {
     run_dir: PathBuf,
     relays: RelayPorts,
-    /// The tokio tasks that serve the relay sockets, by port.
-    relay_sockets: BTreeMap<(Transport, u16), JoinSet<()>>,
-    /// The tokio tasks that serve the directly bound service ports.
-    service_sockets: BTreeMap<(Transport, SocketAddr), JoinSet<()>>,
+    /// The relay sockets, by port.
+    relay_sockets: BTreeMap<(Transport, u16), ProxiedPort>,
+    /// The directly bound service ports.
+    service_sockets: BTreeMap<(Transport, SocketAddr), ProxiedPort>,
     /// The installed table and its rules.
     ruleset: Option<(OwnedTable, Ruleset)>,
     udp_flows: UdpFlows,
@@ -177,7 +175,7 @@ impl ServiceListeners {
     /// route the traffic directly to a task.
     fn open_relays(&mut self, plan: &Plan, with_ports: bool, relay: &Arc<Relay>) -> io::Result<()> {
         if self.relays.tcp == 0 {
-            self.relays.tcp = self.open_relay(Listener::Tcp(None), relay)?;
+            self.relays.tcp = self.open_relay(Transport::Tcp, None, relay)?;
         }
         let ports = plan.ports.keys().filter(|_| with_ports);
         let ports = ports.map(|&(transport, port)| (transport, Frontend::Port(port)));
@@ -187,19 +185,26 @@ impl ServiceListeners {
         self.close_udp_relays(&desired);
         for frontend in desired {
             if !self.relays.udp.contains_key(&frontend) {
-                let port = self.open_relay(Listener::Udp(frontend), relay)?;
+                let port = self.open_relay(Transport::Udp, Some(frontend), relay)?;
                 self.relays.udp.insert(frontend, port);
             }
         }
         Ok(())
     }
 
-    fn open_relay(&mut self, listener: Listener, relay: &Arc<Relay>) -> io::Result<u16> {
-        let mut serving = JoinSet::new();
-        let port = listener.serve((Ipv4Addr::UNSPECIFIED, 0).into(), relay, &mut serving)?;
+    fn open_relay(
+        &mut self,
+        transport: Transport,
+        frontend: Option<Frontend>,
+        relay: &Arc<Relay>,
+    ) -> io::Result<u16> {
+        let listener = Arc::new(Listener { relay: relay.clone(), frontend });
+        let mut serving = ProxiedPort::default();
+        let port =
+            serving.listen(transport, (Ipv4Addr::UNSPECIFIED, 0).into(), listener.clone())?;
         // Binding fails on a host without IPv6, which has no IPv6 clients either.
-        let _ = listener.serve((Ipv6Addr::UNSPECIFIED, port).into(), relay, &mut serving);
-        self.relay_sockets.insert((listener.transport(), port), serving);
+        let _ = serving.listen(transport, (Ipv6Addr::UNSPECIFIED, port).into(), listener);
+        self.relay_sockets.insert((transport, port), serving);
         Ok(port)
     }
 
@@ -228,7 +233,7 @@ impl ServiceListeners {
         for (_, serving) in
             self.service_sockets.iter_mut().filter(|entry| !desired.contains(entry.0))
         {
-            serving.shutdown().await;
+            serving.close().await;
         }
         self.service_sockets.retain(|key, _| desired.contains(key));
         let mut failed_ports = BTreeSet::new();
@@ -236,15 +241,13 @@ impl ServiceListeners {
             if self.service_sockets.contains_key(&(transport, address)) {
                 continue;
             }
-            let listener = match transport {
-                Transport::Tcp => Listener::Tcp(Some(address.port())),
-                Transport::Udp => Listener::Udp(match address {
-                    SocketAddr::V4(at) if !at.ip().is_unspecified() => Frontend::Bound(at),
-                    _ => Frontend::Port(address.port()),
-                }),
+            let frontend = match address {
+                SocketAddr::V4(at) if !at.ip().is_unspecified() => Frontend::Bound(at),
+                _ => Frontend::Port(address.port()),
             };
-            let mut serving = JoinSet::new();
-            match listener.serve(address, relay, &mut serving) {
+            let listener = Listener { relay: relay.clone(), frontend: Some(frontend) };
+            let mut serving = ProxiedPort::default();
+            match serving.listen(transport, address, listener.into()) {
                 Ok(_) => _ = self.service_sockets.insert((transport, address), serving),
                 Err(_) if address.is_ipv4() => _ = failed_ports.insert(address.port()),
                 // The host may have no IPv6.
@@ -276,50 +279,4 @@ fn bind_addresses(
         ips.extend(plan.addresses.host.iter().filter(is_free));
     }
     ips.into_iter().map(|ip| (transport, SocketAddr::new(ip, port))).collect()
-}
-
-/// The traffic that a socket receives.
-#[derive(Clone, Copy)]
-enum Listener {
-    /// Connections to one service port, or with `None` redirected connections to any frontend.
-    Tcp(Option<u16>),
-    Udp(Frontend),
-}
-
-impl Listener {
-    fn transport(self) -> Transport {
-        match self {
-            Listener::Tcp(_) => Transport::Tcp,
-            Listener::Udp(_) => Transport::Udp,
-        }
-    }
-
-    /// Binds an address, serves it in a task of `serving`, and returns the bound port.
-    fn serve(
-        self,
-        at: SocketAddr,
-        relay: &Arc<Relay>,
-        serving: &mut JoinSet<()>,
-    ) -> io::Result<u16> {
-        let relay = relay.clone();
-        match self {
-            Listener::Tcp(service_port) => {
-                let listener = listen_at(at)?;
-                let port = listener.local_addr()?.port();
-                serving.spawn(relay.serve(listener, service_port));
-                Ok(port)
-            }
-            Listener::Udp(frontend) => {
-                let socket = match at {
-                    SocketAddr::V4(at) => WildcardUdpSocket::bind_ipv4(at)?,
-                    SocketAddr::V6(at) => WildcardUdpSocket::bind_ipv6(at.port())?,
-                };
-                let port = socket.port()?;
-                serving.spawn(forward_udp(socket, move |client, previous| {
-                    relay.udp_backend(frontend, client.ip(), previous)
-                }));
-                Ok(port)
-            }
-        }
-    }
 }

@@ -123,7 +123,6 @@ impl Waker {
             .body(Empty::<Bytes>::new())
             .map_err(io::Error::other)?;
         let response = sender.send_request(request).await.map_err(io::Error::other)?;
-        // An older master lacks this endpoint, which also counts as a refusal.
         let rejected = response.status().is_client_error();
         response.into_body().collect().await.map_err(io::Error::other)?;
         Ok(rejected)

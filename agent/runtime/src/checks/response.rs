@@ -2,42 +2,45 @@
 //! incomplete. Does no I/O.
 
 use bramble_core::model::ProbeResponse;
+use httparse::{EMPTY_HEADER, ParserConfig, Response, Status, parse_chunk_size};
 
 /// Maximum body bytes retained. The body is sent in a report and stored, so it must be small.
 const BODY_BYTES_MAX: usize = 2048;
 const CONTENT_TYPE_BYTES_MAX: usize = 256;
-const HEADERS_END: &[u8] = b"\r\n\r\n";
+const HEADERS_MAX: usize = 256;
 
 /// Returns the first status code, even if the response is informational (1xx).
 pub(super) fn first_status(bytes: &[u8]) -> Option<u16> {
-    let line = bytes.get(..b"HTTP/1.1 200".len())?;
-    let text = std::str::from_utf8(line).ok()?;
-    let (version, code) = text.split_once(' ')?;
-    if !version.starts_with("HTTP/1.") || code.len() != 3 {
-        return None;
-    }
-    code.parse().ok()
+    let mut head = Response::new(&mut []);
+    // The code is set before the headers are read.
+    let _incomplete = head.parse(bytes);
+    head.code
 }
 
 /// Parses the final response, skipping informational responses.
 pub(super) fn parse(bytes: &[u8]) -> Option<ProbeResponse> {
-    let status = first_status(bytes)?;
-    let end = find(bytes, HEADERS_END).unwrap_or(bytes.len());
-    let body = bytes.get(end + HEADERS_END.len()..).unwrap_or_default();
+    let mut headers = vec![EMPTY_HEADER; HEADERS_MAX];
+    let mut head = Response::new(&mut headers);
+    let parsed = ParserConfig::default()
+        .ignore_invalid_headers_in_responses(true)
+        .parse_response(&mut head, bytes);
+    let status = head.code?;
+    let body = match parsed {
+        Ok(Status::Complete(length)) => &bytes[length..],
+        _ => &[],
+    };
     if (100..200).contains(&status) {
         return parse(body);
     }
-    let head = String::from_utf8_lossy(&bytes[..end]);
-    let header = |header_name: &str| {
-        head.lines().skip(1).filter_map(|line| line.split_once(':')).find_map(|(name, value)| {
-            name.eq_ignore_ascii_case(header_name).then(|| value.trim().to_string())
-        })
+    let header = |name: &str| {
+        let found = head.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
+        String::from_utf8_lossy(found.map_or(&[], |header| header.value)).into_owned()
     };
-    let chunked = header("transfer-encoding").is_some_and(|v| v.to_lowercase().contains("chunked"));
-    let body = if chunked { decode_chunked(body) } else { body.to_vec() };
+    let is_chunked = header("transfer-encoding").to_lowercase().contains("chunked");
+    let body = if is_chunked { decode_chunked(body) } else { body.to_vec() };
     Some(ProbeResponse {
         status,
-        content_type: truncate(header("content-type").unwrap_or_default(), CONTENT_TYPE_BYTES_MAX),
+        content_type: truncate(header("content-type"), CONTENT_TYPE_BYTES_MAX),
         body: truncate(String::from_utf8_lossy(&body).into_owned(), BODY_BYTES_MAX),
     })
 }
@@ -45,27 +48,17 @@ pub(super) fn parse(bytes: &[u8]) -> Option<ProbeResponse> {
 /// Decodes a chunked body, which may be truncated.
 fn decode_chunked(mut bytes: &[u8]) -> Vec<u8> {
     let mut content = Vec::new();
-    while let Some(end) = find(bytes, b"\r\n") {
-        let line = String::from_utf8_lossy(&bytes[..end]);
-        let size = line.split(';').next().unwrap_or_default().trim();
-        let Ok(size) = usize::from_str_radix(size, 16) else { break };
-        let rest = &bytes[end + 2..];
-        content.extend_from_slice(&rest[..size.min(rest.len())]);
-        if size == 0 || content.len() > BODY_BYTES_MAX {
-            break;
-        }
-        bytes = rest.get(size.saturating_add(2)..).unwrap_or_default();
+    while let Ok(Status::Complete((start, size @ 1..))) = parse_chunk_size(bytes) {
+        let rest = &bytes[start..];
+        let size = usize::try_from(size).unwrap_or(usize::MAX).min(rest.len());
+        content.extend_from_slice(&rest[..size]);
+        bytes = rest.get(size + "\r\n".len()..).unwrap_or_default();
     }
     content
 }
 
-fn find(bytes: &[u8], needle: &[u8]) -> Option<usize> {
-    bytes.windows(needle.len()).position(|window| window == needle)
-}
-
 fn truncate(mut text: String, bytes_max: usize) -> String {
-    let end = (0..=bytes_max.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
-    text.truncate(end.unwrap_or_default());
+    text.truncate(text.floor_char_boundary(bytes_max));
     text
 }
 

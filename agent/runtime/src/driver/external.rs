@@ -11,6 +11,7 @@ use bramble_core::model::{
     Assignment, ExternalSource, FILE_VOLUME_ENTRY, FILE_VOLUME_SUFFIX, FILES_IMAGE_ENTRY,
     NetworkShare, ShareProtocol, TaskSpec, Volume, VolumeMode,
 };
+use bramble_core::remedy::Operation;
 use bramble_protocol::executor::ShareMount;
 use std::collections::BTreeMap;
 use std::io;
@@ -154,9 +155,17 @@ pub(super) async fn resolve(
                     Some(_) => "does not exist",
                     None => "is not bound for this app",
                 };
+                let directory = bramble_core::model::HostDirectory {
+                    node: driver.name.clone(),
+                    path: path.to_string(),
+                };
+                let restore = Operation::RestoreItem {
+                    item: bramble_core::model::DataItem::Path(directory),
+                    directory: None,
+                };
                 return Err(TerminalStatus::failed(format!(
-                    "{path} {problem}. Run `bramble compose up -d` as root on {0}, in the project's directory. \
-                     If its files are lost, first run `bramble restore --path {0}:{path}`",
+                    "{path} {problem}. Run `bramble compose up -d` as root on {}, in the project's directory. \
+             If its files are lost, first run `{restore}`",
                     driver.name
                 )));
             }

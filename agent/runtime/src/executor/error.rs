@@ -86,17 +86,7 @@ pub enum ExecutorError {
 
 /// Formats an error and all its causes on one line.
 pub fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        let inner_text = inner.to_string();
-        // A transparent wrapper repeats the text of its cause, so skip duplicates.
-        if !text.ends_with(&inner_text) {
-            text.push_str(": ");
-            text.push_str(&inner_text);
-        }
-        cause = inner.source();
-    }
+    let mut text = bramble_core::error_chain::chain(error);
     // libcontainer stringifies this error and prefixes it with all its steps; strip the prefix.
     match text.find(NO_SUCH_PROGRAM) {
         Some(at) => text.split_off(at),

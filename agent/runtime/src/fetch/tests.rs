@@ -86,7 +86,7 @@ impl Fixture {
 
     async fn fetch(&self, artifact: Fetch) -> Result<(), String> {
         let fetched = self.fetcher.fetch(&[artifact], &self.sandbox(), &|_| {}).await;
-        fetched.map_err(|error| crate::error_chain::chain(&error))
+        fetched.map_err(|error| bramble_core::error_chain::chain(&error))
     }
 
     fn read(&self, name: &str) -> String {

@@ -2,6 +2,7 @@
 
 use super::Gateway;
 use bramble_core::model::{AgentId, NodeId, OverlayAddress, TunnelEndpoint};
+use bramble_core::remedy::Remedy;
 use bramble_core::services::ServiceTable;
 use bramble_net::overlay::host_networks;
 use bramble_net::{Directory, Netlink, NodeKey};
@@ -22,7 +23,7 @@ const HOST_NETWORKS_MAX: usize = 64;
 #[derive(Debug, Error)]
 pub enum AdmissionError {
     #[error("this node cannot attach tasks to networks: {problem}. To fix this, {remedy}")]
-    Failed { problem: String, remedy: String },
+    Failed { problem: String, remedy: Remedy },
     #[error(
         "the node's gateway has not set up the task's networks after {} s",
         ADMISSION_TIMEOUT.as_secs()

@@ -1,5 +1,5 @@
 //! Takes turns with other nodes to pull an image, so that its registry sends it only once. Without
-//! a leader, or with one of version 0.2, every node has its turn at once.
+//! a leader, every node has its turn at once.
 
 use super::Progress;
 use super::exchange::{Exchange, Holders};

@@ -93,7 +93,7 @@ pub enum ImageError {
 impl ImageError {
     /// Formats the error and all its causes on one line, for a status or a response.
     pub fn reason(&self) -> String {
-        crate::error_chain::chain(self)
+        bramble_core::error_chain::chain(self)
     }
 
     /// Like [`ImageError::reason`], and names the image if the error does not.

@@ -75,13 +75,7 @@ impl FetchAttempts {
     }
 
     fn record_failure(&mut self, node: &str, error: &ImportError) {
-        let mut text = error.to_string();
-        let mut source = error.source();
-        while let Some(cause) = source {
-            text = format!("{text}: {cause}");
-            source = cause.source();
-        }
-        let line = format!("{node}: {text}");
+        let line = format!("{node}: {}", bramble_core::error_chain::chain(error));
         if !self.failures.contains(&line) {
             self.failures.push(line);
         }

@@ -10,8 +10,7 @@ use tokio::sync::watch;
 
 pub(super) struct VolumeReporter {
     reports: watch::Receiver<Reports>,
-    /// Whether the leader has assigned volumes in this session. An older leader never does, and
-    /// cannot read the reports.
+    /// Whether the leader has assigned volumes in this session. Earlier reports would describe outdated roles.
     is_assigned: watch::Receiver<bool>,
     sent: Reports,
 }

@@ -28,9 +28,6 @@ pub(super) async fn serve(
     receive: impl AsyncRead + Unpin,
     send: &mut (impl AsyncWrite + Unpin),
 ) -> Result<(), StreamError> {
-    if bulk {
-        write_frame(send, &ExecOutput::Bulk(Vec::new())).await?;
-    }
     let (stdin, stdout, stderr) = split(session.take_streams());
     let (outputs, frames) = mpsc::channel(OUTPUTS_MAX);
     let (resizes, mut sizes) = mpsc::channel(RESIZES_MAX);
@@ -68,7 +65,7 @@ pub(super) async fn serve(
         }
         let last = match exit {
             Ok(code) => ExecOutput::Exited(code),
-            Err(error) => ExecOutput::Failed(crate::error_chain::chain(&error)),
+            Err(error) => ExecOutput::Failed(bramble_core::error_chain::chain(&error)),
         };
         let _ = outputs.send(last).await;
     };

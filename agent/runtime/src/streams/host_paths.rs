@@ -32,25 +32,15 @@ impl Streams {
     pub(super) async fn serve_host_directory(
         &self,
         path: &str,
-        request: Option<VolumeRequest>,
+        request: VolumeRequest,
         send: &mut SendStream,
         receive: &mut RecvStream,
     ) -> Result<(), StreamError> {
-        let writes =
-            matches!(request, Some(VolumeRequest::Import | VolumeRequest::Lend { writable: true }));
-        let is_allowed =
-            if writes { self.access.may_restore(path, false) } else { self.access.may_copy(path) };
-        if !is_allowed {
+        if !self.access.may_copy(path) {
             return Ok(write_frame(send, &StreamReply::Failed(self.refusal())).await?);
         }
         let (paths, path) = (self.volumes.host_paths(), resolve(path.as_ref()));
-        match request {
-            None => respond(send, disk_bound::call(|| PathReplacement::of(path).is_vacant())).await,
-            Some(request) if writes => {
-                Ok(disk_bound::run(paths.fill_vacant(path, request, send, receive)).await?)
-            }
-            Some(request) => Ok(disk_bound::run(paths.read(path, request, send, receive)).await?),
-        }
+        Ok(disk_bound::run(paths.read(path, request, send, receive)).await?)
     }
 
     pub(super) async fn restore_path(

@@ -105,7 +105,7 @@ async fn open(
     Ok(match opened.await? {
         None => Err(missing()),
         Some(Ok(reader)) => Ok(reader),
-        Some(Err(error)) => Err(StreamReply::Failed(crate::error_chain::chain(&error))),
+        Some(Err(error)) => Err(StreamReply::Failed(bramble_core::error_chain::chain(&error))),
     })
 }
 

@@ -39,6 +39,12 @@ pub fn runs_from_image() -> bool {
     Path::new(SOCKET).exists()
 }
 
+/// Returns whether this node runs a new image that falls back to the old one unless it is confirmed.
+pub async fn is_image_unconfirmed(data_dir: &Path) -> bool {
+    let reply = InitClient::new(data_dir).request(OsRequest::Slots).await;
+    matches!(reply, OsReply::Slots(slots) if slots.trial_seconds_left.is_some())
+}
+
 /// Client for the host's init process.
 pub struct InitClient {
     socket: PathBuf,

@@ -1,6 +1,7 @@
 //! The errors of volume operations.
 
 use bramble_core::model::{SnapshotId, VolumeId};
+use bramble_core::remedy::Operation;
 use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
@@ -45,7 +46,7 @@ pub enum VolumeError {
          on the node"
     )]
     DiskFull { needed_mib: u64, free_mib: u64 },
-    #[error("remove snapshot {0} first, with `bramble volume rm NAME --snapshot {0}`")]
+    #[error("remove snapshot {0} first, with `{remove}`", remove = Operation::remove_snapshot("NAME", .0))]
     HasSnapshot(SnapshotId),
     #[error(
         "it contains btrfs subvolumes, which no copy, snapshot or export includes. Replace them with directories; `find -inum 256` lists them"
@@ -95,6 +96,6 @@ impl VolumeError {
 
     /// Formats the error with its causes.
     pub fn describe(&self) -> String {
-        crate::error_chain::chain(self)
+        bramble_core::error_chain::chain(self)
     }
 }

@@ -87,7 +87,9 @@ impl HostPaths<'_> {
                 VolumeRequest::Export { .. } => {
                     Program::archive(&path)?.send_output(send, |_| {}).await
                 }
-                VolumeRequest::Lend { .. } => self.loans.lend(&path, send, receive).await,
+                VolumeRequest::Lend { writable: false } => {
+                    self.loans.lend(&path, send, receive).await
+                }
                 VolumeRequest::LendCopy => self.lend_copy(&path, send, receive).await,
                 _ => Err(VolumeError::NoSnapshots),
             }
@@ -106,25 +108,6 @@ impl HostPaths<'_> {
     ) -> Result<(), VolumeError> {
         unless_stalled(write_frame(send, &StreamReply::Ready)).await?;
         let result = self.receive(replacement, request, send, receive).await;
-        end_import(result, send, receive).await
-    }
-
-    /// Restores a path that no task can be using, in one step.
-    pub async fn fill_vacant(
-        &self,
-        path: PathBuf,
-        request: VolumeRequest,
-        send: &mut impl Outgoing,
-        receive: &mut impl Incoming,
-    ) -> Result<(), VolumeError> {
-        unless_stalled(write_frame(send, &StreamReply::Ready)).await?;
-        let replacement = PathReplacement::of(path.clone());
-        let work = async {
-            replacement.is_vacant().then_some(()).ok_or(VolumeError::Occupied(path))?;
-            self.receive(&replacement, request, send, receive).await?;
-            replacement.activate().await
-        };
-        let result = work.await.map(drop);
         end_import(result, send, receive).await
     }
 

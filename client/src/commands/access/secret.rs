@@ -28,7 +28,6 @@ enum SecretCommand {
     /// Reads the value from a file or pipe, or prompts for it. The value is stored as is, including
     /// a trailing newline; use `printf %s VALUE | bramble secret create NAME` to avoid one. Running
     /// tasks keep their current value, and new tasks get the new one.
-    #[command(alias = "put")]
     Create(PutArgs),
     /// List secrets (without their values)
     Ls,

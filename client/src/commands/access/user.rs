@@ -11,6 +11,7 @@ use anyhow::{Context, Result, bail};
 use bramble_core::model::DAY_MS;
 use bramble_core::model::token_id;
 use bramble_core::model::{GroupId, Role, is_user_name};
+use bramble_core::remedy::Operation;
 use bramble_protocol::native::NewToken;
 use bramble_protocol::native::{PasswordChange, TokenChange, UserUpdate};
 use bramble_protocol::native::{UserView, Users, WhoAmI};
@@ -35,7 +36,6 @@ enum UserCommand {
     ///
     /// `bramble user create ann` gives ann read access to everything. `bramble user create joe
     /// operate:/shop view` lets joe change apps under /shop and view all others.
-    #[command(alias = "add")]
     Create(AddArgs),
     /// List users with their roles and tokens
     ///
@@ -154,7 +154,12 @@ async fn revoke_token(client: &Client, global: &GlobalArgs, args: TokenNameArgs)
         done(global, &format!("also revoked: {list}\n"))?;
     } else if !list.is_empty() {
         note!(
-            "note: tokens that were created with it are still valid: {list}. To revoke them: bramble user rm-token {user} {name} --derived"
+            "note: tokens that were created with it are still valid: {list}. To revoke them: {}",
+            Operation::RemoveToken {
+                user: user.to_string(),
+                token: name.to_string(),
+                derived: true
+            }
         );
     }
     Ok(0)
@@ -188,9 +193,9 @@ async fn add(client: &Client, global: &GlobalArgs, args: AddArgs) -> Result<u8> 
     let exists = user(client, &args.name).await?.is_some();
     if exists && args.rights.is_empty() && !args.no_password {
         bail!(
-            "user {0} already exists. Specify new roles, or change the password with \
-             `bramble user passwd {0}`",
-            args.name
+            "user {} already exists. Specify new roles, or change the password with `{}`",
+            args.name,
+            Operation::SetPassword { user: args.name.clone() }
         );
     }
     let mut change = UserUpdate::default();

@@ -6,9 +6,10 @@ use crate::commands::data::images::progress_bar;
 use crate::commands::data::volumes::{follow, import_with};
 use crate::commands::terminal::{Interrupted, unless_interrupted};
 use crate::output::note;
-use crate::table::size;
 use anyhow::{Context, Result, ensure};
 use bramble_core::model::{DataItem, HostDirectory};
+use bramble_core::remedy::Operation;
+use bramble_core::units::format_size;
 use bramble_protocol::backup::{BackupItem, RepositoryRequest};
 use bramble_protocol::native::{DataItemList, DataItemView, RestoredPath};
 use bramble_protocol::operations as op;
@@ -111,10 +112,9 @@ pub(super) async fn find_one(
 
 /// Describes an item for which apps wait, and which no backup has.
 pub(super) fn lacks(item: &DataItem) -> String {
-    let flag = item.flag();
+    let skip = Operation::SkipData { item: item.clone() };
     format!(
-        "{item} is not in the backup, so its apps wait. Restore it from another one, or start without it: \
-         `bramble restore {flag} --skip-data`"
+        "{item} is not in the backup, so its apps wait. Restore it from another one, or start without it: `{skip}`"
     )
 }
 
@@ -122,7 +122,7 @@ pub(super) async fn step<T>(
     item: &BackupItem,
     work: impl AsyncFnOnce(&ProgressBar) -> Result<T>,
 ) -> Result<T> {
-    note!("restoring {item} ({})", size(item.bytes));
+    note!("restoring {item} ({})", format_size(item.bytes));
     let bar = if item.is_archive { progress_bar(Some(item.bytes)) } else { ProgressBar::hidden() };
     let result = work(&bar).await;
     bar.finish_and_clear();
@@ -190,26 +190,6 @@ impl Copy {
         let request =
             RepositoryRequest::ReplacePath { item: self.saved.clone(), target: target.clone() };
         client.use_repository(&request, &self.source.restic).await?.json().await
-    }
-
-    /// Restores a path in a cluster of an earlier version, whose apps cannot wait for it.
-    pub async fn fill_vacant(&self, client: &Client) -> Result<()> {
-        let Some(HostDirectory { node, path }) = self.target.item.path() else { return Ok(()) };
-        let fill = async |bar: &ProgressBar| {
-            if self.saved.is_archive {
-                let archive = self.source.archive(client, &self.saved, bar).await?;
-                return Ok(client
-                    .upload(op::RestoreDirectory::new().agent(node).path(path), archive)
-                    .await
-                    .map(drop)?);
-            }
-            let request = RepositoryRequest::RestoreDirectory {
-                item: self.saved.clone(),
-                agent: node.clone(),
-            };
-            client.use_repository(&request, &self.source.restic).await?.all_data().await.map(drop)
-        };
-        step(&self.saved, async |bar| unless_interrupted(fill(bar)).await).await
     }
 
     async fn volume(&self, client: &Client, name: &str, bar: &ProgressBar) -> Result<()> {

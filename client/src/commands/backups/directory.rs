@@ -11,7 +11,6 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 const COMPLETE: &str = "bramble-";
-/// Earlier versions do not take such a directory for a backup.
 const PARTIAL: &str = "partial-";
 
 /// A backup that is being written. Dropping it deletes its files.

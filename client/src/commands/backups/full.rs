@@ -8,9 +8,9 @@ use crate::commands::args::GlobalArgs;
 use crate::commands::data::images::progress_bar;
 use crate::commands::terminal::unless_interrupted;
 use crate::output::{escape_line, note, print, print_json};
-use crate::table::size;
 use anyhow::{Context, Result, bail};
 use bramble_core::model::BackupOptions;
+use bramble_core::units::format_size;
 use bramble_io::SealingKey;
 use bramble_io::backup::Backup;
 use bramble_protocol::backup::{BackupContents, BackupFrame, BackupItem, STATE_FILE, backup_id};
@@ -55,7 +55,7 @@ pub(super) async fn back_up(
     } else {
         report::print_items(&items)?;
         report::print_omitted(&omitted)?;
-        let bytes = size(items.iter().map(|item| item.bytes).sum());
+        let bytes = format_size(items.iter().map(|item| item.bytes).sum());
         print(&format!(
             "wrote {}: cluster {cluster} as of {made_at}, with {bytes} of data\n",
             path.display()
@@ -66,13 +66,10 @@ pub(super) async fn back_up(
     let directory = Some(std::path::absolute(parent)?.display().to_string());
     let record =
         SavedBackup { id: backup_id(started_at), directory, options: options.clone(), items };
-    match client.send(op::RecordBackup::new(), &record).await {
-        // Masters of earlier versions keep no such record.
-        Err(error) if error.status() == Some(http::StatusCode::NOT_FOUND) => {}
-        recorded => {
-            drop(recorded.context("the backup is saved, but the cluster has no record of it")?)
-        }
-    }
+    client
+        .send(op::RecordBackup::new(), &record)
+        .await
+        .context("the backup is saved, but the cluster has no record of it")?;
     contents.shortfall().map_or(Ok(()), |shortfall| bail!("the backup failed: {shortfall}"))
 }
 

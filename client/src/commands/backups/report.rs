@@ -1,8 +1,9 @@
 //! Prints what a full backup contains.
 
 use crate::output::print;
-use crate::table::{Table, size};
+use crate::table::Table;
 use anyhow::Result;
+use bramble_core::units::format_size;
 use bramble_protocol::backup::{BackupItem, ItemKind};
 
 pub(super) fn print_items(items: &[BackupItem]) -> Result<()> {
@@ -19,7 +20,7 @@ pub(super) fn print_items(items: &[BackupItem]) -> Result<()> {
             item.name.clone(),
             item.node.clone(),
             method.into(),
-            size(item.bytes),
+            format_size(item.bytes),
         ]);
     }
     if items.is_empty() { Ok(()) } else { table.print() }

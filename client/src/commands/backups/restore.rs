@@ -10,9 +10,9 @@ use crate::commands::args::GlobalArgs;
 use crate::commands::data::images::{UploadRejected, upload_image};
 use crate::commands::terminal::{prompt_line, unless_interrupted};
 use crate::output::{note, print, print_json};
-use crate::table::size;
 use anyhow::{Context, Result, bail, ensure};
 use bramble_core::model::{BackupOptions, DataItem, HostDirectory};
+use bramble_core::units::format_size;
 use bramble_io::backup::{self, Backup};
 use bramble_protocol::backup::{BackupItem, ItemKind, backup_id};
 use bramble_protocol::native::{DataItemList, DataItemView};
@@ -104,10 +104,7 @@ impl Restore<'_> {
             backup::write(&Backup { ca_key: None, join_token: None, ..self.state.clone() })?;
         let plan = self
             .client
-            .upload(
-                op::RestoreState::new().wait_for_paths(true).node(&args.node_map).dry_run(true),
-                full_body(&state),
-            )
+            .upload(op::RestoreState::new().node(&args.node_map).dry_run(true), full_body(&state))
             .await?
             .parse()?;
         self.check_old_masters().await?;
@@ -123,28 +120,15 @@ impl Restore<'_> {
             let images = self.source.contents.missing().filter(|item| item.kind == ItemKind::Image);
             missing
                 .extend(images.map(|image| format!("{image} is not in the backup. Load it again")));
-            for old in plan.pending_directories.iter().filter(|_| !plan.paths_wait) {
-                if let Some(copy) = self.copy_for(&plan, DataItem::Path(old.clone())).await? {
-                    copy.fill_vacant(self.client).await?;
-                }
-            }
             let plan = self
                 .client
                 .upload(
-                    op::RestoreState::new()
-                        .wait_for_paths(true)
-                        .node(&args.node_map)
-                        .dry_run(false),
+                    op::RestoreState::new().node(&args.node_map).dry_run(false),
                     full_body(&state),
                 )
                 .await?
                 .parse()?;
-            let paths = plan
-                .pending_directories
-                .iter()
-                .filter(|_| plan.paths_wait)
-                .cloned()
-                .map(DataItem::Path);
+            let paths = plan.pending_directories.iter().cloned().map(DataItem::Path);
             let mut pending = Vec::new();
             for item in paths.chain(plan.pending_volumes.iter().cloned().map(DataItem::Volume)) {
                 match self.copy_for(&plan, item.clone()).await? {
@@ -152,7 +136,7 @@ impl Restore<'_> {
                     None => missing.push(copies::lacks(&successor(&plan, &item))),
                 }
             }
-            if plan.paths_wait && !plan.has_apps {
+            if !plan.has_apps {
                 self.record(args.path.as_deref(), &pending).await?;
             }
             copies::restore_all(self.client, &pending, |_| Ok(())).await?;
@@ -220,7 +204,7 @@ impl Restore<'_> {
     }
 
     async fn confirm(&self, plan: &RestoreView, yes: bool) -> Result<()> {
-        let bytes = size(self.source.contents.items.iter().map(|item| item.bytes).sum());
+        let bytes = format_size(self.source.contents.items.iter().map(|item| item.bytes).sum());
         note!(
             "{} the backup of {}: {} apps, {} jobs, {} images and {} volumes, {bytes}",
             if plan.resumed { "resuming the restore of" } else { "restoring" },

@@ -204,7 +204,7 @@ impl<'a> Backups<'a> {
         }
     }
 
-    /// A repository lists its items without the passphrase, unless the masters have an earlier version.
+    /// A repository lists its items without the passphrase, unless all its backups are from 0.3.
     pub async fn source(&self, entry: &Entry) -> Result<Source> {
         let is_listed = |entry: &Entry| matches!(entry, Entry::Repository(stored) if !stored.items.is_empty() || stored.partial);
         match entry {

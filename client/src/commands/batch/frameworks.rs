@@ -36,7 +36,6 @@ pub enum FrameworksCommand {
         framework: Option<String>,
     },
     /// Remove a framework and kill its tasks
-    #[command(alias = "teardown")]
     Rm {
         /// Framework name or id
         framework: String,
@@ -53,7 +52,6 @@ pub enum RolesCommand {
     #[command(visible_alias = "create")]
     Set(SetArgs),
     /// Remove a role's weight, quota and mounts
-    #[command(alias = "reset")]
     Rm {
         /// Role name
         role: String,
@@ -208,8 +206,8 @@ fn diagnosis(framework: &FrameworkView, is_active: bool) -> String {
     };
     let mut lines = vec![format!("framework {name}: {status}, active tasks: {active_tasks}")];
     lines.push(if !is_active {
-"it was torn down. Its scheduler must subscribe with a new ID".into()
-} else if !framework.connected {
+        "it was torn down. Its scheduler must subscribe with a new ID".into()
+    } else if !framework.connected {
         let timeout = age(*failover_timeout_seconds);
         format!("start its scheduler: the framework and its tasks are removed after {timeout} without one")
     } else if offered.cpus > 0.0 || offered.mem > 0.0 {

@@ -4,17 +4,17 @@ use super::runs;
 use crate::api::Client;
 use crate::commands::args::{GlobalArgs, Names, for_each};
 use crate::commands::workloads::logs;
-use crate::output::{print, print_json, report};
+use crate::output::{print, print_json};
 use crate::table::{Table, age};
 use anyhow::{Context, Result, bail};
 use bramble_core::model::BACKUP_JOB;
+use bramble_core::remedy::Operation;
 use bramble_protocol::native::JobPatch;
 use bramble_protocol::native::{JobDetails, JobSummary, RunView};
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use clap::{Args, Subcommand};
 use http::StatusCode;
-use std::io::{IsTerminal, stdout};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Maximum number of characters of a command shown in the job list.
@@ -54,7 +54,7 @@ pub enum JobAction {
     Logs {
         #[arg(value_parser = crate::commands::args::name)]
         job: String,
-        /// Show an earlier run, by ID or by its number in the history
+        /// Show an earlier run, by its ID, or by its position in the history (1 is the latest)
         #[arg(long, value_name = "RUN")]
         run: Option<String>,
         /// Follow the output
@@ -183,7 +183,8 @@ pub async fn run(client: &Client, global: &GlobalArgs, command: JobAction) -> Re
             }
             if !global.json {
                 print(&format!(
-                    "started {job}. Follow its output with `bramble job logs {job} -f`\n"
+                    "started {job}. Follow its output with `{}`\n",
+                    Operation::JobLogs { job: job.to_string(), follow: true }
                 ))?;
             }
             Ok(0)
@@ -204,7 +205,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, command: JobAction) -> Re
         JobAction::Enable { job } => set_disabled(client, global, &job, false).await,
         JobAction::Kill { job } => {
             client.call(op::StopRuns::new(&job)).await?;
-            report(&format!("killed the runs of {job}"), "killed")?;
+            print(&format!("killed the runs of {job}\n"))?;
             Ok(0)
         }
         JobAction::Rm(args) => for_each(&args.names, async |job| remove(client, job).await).await,
@@ -214,7 +215,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, command: JobAction) -> Re
 async fn remove(client: &Client, job: &str) -> Result<u8> {
     let before = client.call(op::ListJobs::new()).await?.parse()?;
     client.call(op::RemoveJob::new(job)).await?;
-    report(&format!("removed job {job}"), "removed")?;
+    print(&format!("removed job {job}\n"))?;
     let was_dependent = |other: &&JobSummary| {
         before.iter().any(|candidate| {
             candidate.name == other.name && candidate.parents.iter().any(|parent| parent == job)
@@ -292,12 +293,9 @@ async fn history(
     });
     let mut skipped = skipped.peekable();
     let mut rows = Vec::new();
-    for (number, run) in runs {
+    for (_, run) in runs {
         rows.extend(std::iter::from_fn(|| skipped.next_if(|(_, skip)| skip.due > run.due)));
-        // Numbers change with each run, but scripts rely on them.
-        let label =
-            if stdout().is_terminal() { short_id(&run).into() } else { (number + 1).to_string() };
-        rows.push((label, run));
+        rows.push((short_id(&run).into(), run));
     }
     for (number, run) in rows.into_iter().chain(skipped) {
         table.row(vec![
@@ -356,7 +354,10 @@ fn why(details: &JobDetails) -> String {
         );
     }
     if details.runs.iter().any(|run| run.task.is_some()) {
-        text += &format!("run `bramble job logs {}` for details\n", job.name);
+        text += &format!(
+            "run `{}` for details\n",
+            Operation::JobLogs { job: job.name.clone(), follow: false }
+        );
     }
     text
 }
@@ -391,11 +392,17 @@ async fn task_of(client: &Client, job: &str, run: Option<&str>) -> Result<String
     match (selected.and_then(|run| run.task), run) {
         (Some(task), _) => Ok(task),
         (None, None) if pending_reason.is_empty() => {
-            bail!("{job} has not run yet. Start it with `bramble job run {job}`")
+            bail!(
+                "{job} has not run yet. Start it with `{}`",
+                Operation::RunJob { job: job.into() }
+            )
         }
         (None, None) => bail!("{job} has no output yet: {pending_reason}"),
         (None, Some(run)) => {
-            bail!("{job} has no output for run {run}. See `bramble job history {job}`")
+            bail!(
+                "{job} has no output for run {run}. See `{}`",
+                Operation::JobHistory { job: job.into() }
+            )
         }
     }
 }

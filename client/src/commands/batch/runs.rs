@@ -1,6 +1,6 @@
 //! Follows a job run: streams its output and reports its result.
 
-use crate::api::{ApiResponse, Client, ClientError, compat, with_retries};
+use crate::api::{ApiResponse, Client, ClientError, with_retries};
 use crate::commands::args::GlobalArgs;
 use crate::commands::workloads::{exec, logs};
 use crate::output::{note, print_json};
@@ -132,7 +132,7 @@ fn pending_reason(run: &RunView) -> &str {
 
 /// Returns the user-facing explanation of a run's state.
 pub(super) fn message(run: &RunView) -> &str {
-    if compat::exit_reason(run) == Some(ExitReason::TimeLimitExceeded) {
+    if run.reason == Some(ExitReason::TimeLimitExceeded) {
         "the run exceeded its time limit (maxCompletionTime)"
     } else {
         &run.message
@@ -144,14 +144,14 @@ fn exit_code(run: &RunView) -> u8 {
     match run.state.as_str() {
         "succeeded" | "unreported" => task_code.unwrap_or(0),
         "killed" => EXIT_KILLED,
-        _ if compat::exit_reason(run) == Some(ExitReason::TimeLimitExceeded) => {
+        _ if run.reason == Some(ExitReason::TimeLimitExceeded) => {
             note!("{}", message(run));
             EXIT_KILLED
         }
         _ => match task_code.filter(|code| *code != 0) {
             Some(code) => {
                 // A plain nonzero exit needs no message besides the command's own output.
-                if compat::exit_reason(run) != Some(ExitReason::Exited) {
+                if run.reason != Some(ExitReason::Exited) {
                     note!("{}", run.message);
                 }
                 code

@@ -10,7 +10,6 @@ use bramble_core::units::format_size;
 use bramble_protocol::native::{AgentPatch, AgentView, RestrictionView};
 use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
-use std::io::{IsTerminal, stdout};
 
 #[derive(Subcommand, Debug)]
 pub enum AgentsCommand {
@@ -141,7 +140,7 @@ async fn devices(client: &Client, global: &GlobalArgs, agent: Option<String>) ->
 
 fn show(global: &GlobalArgs, response: ApiResponse<Vec<AgentView>>) -> Result<u8> {
     let Some(agents) = global.print_or_parse(response)? else { return Ok(0) };
-    table(&agents, stdout().is_terminal()).print()?;
+    table(&agents).print()?;
     let list = |items: &Option<Vec<String>>| {
         items
             .as_ref()
@@ -161,23 +160,11 @@ fn show(global: &GlobalArgs, response: ApiResponse<Vec<AgentView>>) -> Result<u8
     Ok(0)
 }
 
-fn table(agents: &[AgentView], has_units: bool) -> Table {
+fn table(agents: &[AgentView]) -> Table {
     let size = |mib: f64| format_size((mib * BYTES_PER_MIB as f64) as u64);
-    let sizes = |part, total| {
-        if has_units { format!("{} / {}", size(part), size(total)) } else { used(part, total) }
-    };
-    let headers = [
-        "AGENT",
-        "ID",
-        "STATE",
-        "CPUS",
-        if has_units { "MEMORY" } else { "MEM MIB" },
-        if has_units { "DISK" } else { "DISK MIB" },
-        "TASKS",
-        "ROLES",
-        "TEMP",
-        "ATTRIBUTES",
-    ];
+    let sizes = |part, total| format!("{} / {}", size(part), size(total));
+    let headers =
+        ["AGENT", "ID", "STATE", "CPUS", "MEMORY", "DISK", "TASKS", "ROLES", "TEMP", "ATTRIBUTES"];
     let mut table = Table::new(&headers);
     for agent in agents {
         let attributes: Vec<String> =
@@ -264,11 +251,11 @@ mod tests {
             let drain = drain.map(str::to_string);
             assert_eq!(state(&AgentView { connected, drain, ..agent.clone() }), expected);
         }
-        let text = table(&[agent], false).render();
+        let text = table(&[agent]).render();
         let row = text.lines().nth(1).expect("a row");
         let cells: Vec<&str> = row.split_whitespace().collect();
-        let expected_cells = ["0.1/4", "0/1000", "0/0", "1", "gpu", "61C", "a=1", "rack=r1"];
+        let expected_cells = "0.1/4 0 B / 1000 MiB 0 B / 0 B 1 gpu 61C a=1 rack=r1";
         assert_eq!(cells[..3], ["pi-1", "0123456789ab", "connected"]);
-        assert_eq!(cells[3..], expected_cells);
+        assert_eq!(cells[3..].join(" "), expected_cells);
     }
 }

@@ -5,9 +5,10 @@ use crate::api::{Body, Client};
 use crate::commands::args::{GlobalArgs, Names, for_each};
 use crate::commands::listings::{self, Kind};
 use crate::output::{note, print, print_json};
-use crate::table::{Table, age, size};
+use crate::table::{Table, age};
 use anyhow::{Context, Result, bail};
 use bramble_core::model::qualified_name;
+use bramble_core::units::format_size;
 use bramble_protocol::native::{ImageView, LoadLine};
 use bramble_protocol::native::{PullPolicy, PullRequest};
 use bramble_protocol::operations as op;
@@ -100,7 +101,7 @@ async fn load(client: &Client, global: &GlobalArgs, mut args: LoadArgs) -> Resul
         print_json(&serde_json::to_value(&images)?)?;
     } else {
         for image in images {
-            print(&format!("loaded {} ({})\n", image.reference, size(image.size_bytes)))?;
+            print(&format!("loaded {} ({})\n", image.reference, format_size(image.size_bytes)))?;
         }
     }
     Ok(0)
@@ -304,7 +305,7 @@ async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
             image.reference,
             digest.chars().take(12).collect(),
             image.platform,
-            size(image.size_bytes),
+            format_size(image.size_bytes),
             age(now.saturating_sub(image.created_unix_s)),
             image.agents.len().to_string(),
         ]);

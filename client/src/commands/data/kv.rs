@@ -4,10 +4,11 @@ use crate::api::{ApiResult, Client, full_body, with_retries};
 use crate::commands::args::GlobalArgs;
 use crate::commands::args::seconds;
 use crate::output::{escape_line, note, print, write};
-use crate::table::{Table, size};
+use crate::table::Table;
 use anyhow::{Context, Result, anyhow, bail};
 use bramble_core::kv::{VALUE_BYTES_MAX, normalize};
 use bramble_core::model::{KeyAction, check_network_name};
+use bramble_core::units::format_size;
 use bramble_core::validate::resolve_path;
 use bramble_protocol::etcd::{Node, Response};
 use bramble_protocol::operations as op;
@@ -116,9 +117,9 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: KvArgs) -> Result<u
     match args.command {
         KvCommand::Get { key } => {
             match node_of(client.call(get(&key)).await)?.map(|node| node.value) {
-                // A pipe gets the exact value.
                 Some(Some(value)) if stdout().is_terminal() => print(&format!("{value}\n"))?,
-                Some(Some(value)) => drop(write(value.as_bytes())?),
+                // Only a terminal needs protection from control characters.
+                Some(Some(value)) => drop(write(format!("{value}\n").as_bytes())?),
                 Some(None) => bail!("{key} is a directory. List it with `bramble kv ls`"),
                 None => {}
             }
@@ -223,7 +224,7 @@ async fn spaces(client: &Client, global: &GlobalArgs) -> Result<()> {
         table.row(vec![
             space.space,
             space.keys.to_string(),
-            size(space.bytes),
+            format_size(space.bytes),
             space.index.to_string(),
         ]);
     }

@@ -31,14 +31,7 @@ impl<'a> ProjectImages<'a> {
         let ask = async || {
             let WhoAmI { user, rights } =
                 self.client.call(op::GetCurrentUser::new()).await?.parse()?;
-            // Older masters have no private images, and name the role that the user lacks.
-            let is_limited = user.is_some() && role_at(&rights, "/") < Some(Role::Operate);
-            anyhow::Ok(
-                is_limited
-                    && bramble_core::level::PROJECTS.is_in(
-                        self.client.call(op::GetStatus::new()).await?.parse()?.feature_level,
-                    ),
-            )
+            anyhow::Ok(user.is_some() && role_at(&rights, "/") < Some(Role::Operate))
         };
         self.is_limited.get_or_try_init(ask).await.copied()
     }

@@ -5,6 +5,7 @@ use crate::api::Client;
 use crate::output::note;
 use anyhow::{Context, Result};
 use bramble_compose::{Cluster, Resources, missing_source};
+use bramble_core::remedy::Operation;
 use bramble_protocol::native::{BindRequest, Binding, BoundPath};
 use bramble_protocol::operations as op;
 use std::collections::BTreeMap;
@@ -66,9 +67,9 @@ async fn warn_about_backups(client: &Client, group: &str, missing: &[&String]) {
         if is_missing && view.project.as_ref().is_some_and(|id| id.trim_start_matches('/') == group)
         {
             note!(
-                "warning: {} is missing, and starts empty. To get its files from a backup, run `bramble restore {}`",
+                "warning: {} is missing, and starts empty. To get its files from a backup, run `{}`",
                 view.item,
-                view.item.flag()
+                Operation::RestoreItem { item: view.item.clone(), directory: None }
             );
         }
     }

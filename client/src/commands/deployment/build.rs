@@ -10,7 +10,6 @@ use bramble_core::model::qualified_name;
 use bramble_protocol::native::{BuiltImage, ImageView, PlanRequest};
 use bramble_protocol::operations as op;
 use clap::Args;
-use http::StatusCode;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -114,11 +113,8 @@ impl Builder<'_> {
         if apps.is_empty() {
             return Ok(());
         }
-        match client.send(op::PlanDeployment::new(), &PlanRequest::Apps(apps.into())).await {
-            // Masters of earlier versions lack the endpoint.
-            Err(error) if error.status() != Some(StatusCode::NOT_FOUND) => Err(error.into()),
-            _ => Ok(()),
-        }
+        client.send(op::PlanDeployment::new(), &PlanRequest::Apps(apps.into())).await?;
+        Ok(())
     }
 
     fn report_missing_tool(&self, build: &Build) -> Result<()> {

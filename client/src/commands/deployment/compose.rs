@@ -161,7 +161,7 @@ async fn create(
     if global.json {
         submitted.describe_single_app(client).await?;
         print_json(&submitted.response.json)?;
-    } else if stdout().is_terminal() {
+    } else {
         print(&submitted.summary)?;
     }
     Ok(planned.plan.app_ids())

@@ -177,7 +177,7 @@ pub(super) async fn down(
         remove_unused_files(client, &group, "").await;
     }
     if is_whole && client.is_local() {
-        // A node without an agent, or of an earlier version, has no binds.
+        // A node without an agent has no binds.
         let _nothing_bound = client.send(op::BindPaths::new(&group), &<_>::default()).await;
         if let Some(spec) =
             record.map(|record| record.spec).filter(|spec| spec.local_paths == LocalPaths::Bind)

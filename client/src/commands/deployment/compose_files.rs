@@ -88,8 +88,7 @@ impl InputFile {
             _ => std::fs::read(name).map(|content| bytes = content),
         };
         result.with_context(|| format!("failed to read {source}"))?;
-        file.text =
-            text::read(&bytes).with_context(|| format!("{source}: save it as UTF-8"))?.into();
+        file.text = text::read(&bytes).context(source)?.into();
         Ok(file)
     }
 
@@ -265,8 +264,10 @@ pub fn load(
     let source = RefCell::new(source);
     let read = |path: &str| {
         let bytes = read_limited(&locate(&directory, path))?;
-        let text = text::read(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into();
-        source.borrow_mut().files.insert(source_path(path).into(), text);
+        // The loader reports a file that is not text.
+        if let Ok(text) = text::read(&bytes) {
+            source.borrow_mut().files.insert(source_path(path).into(), text.into());
+        }
         Ok(bytes)
     };
     let project = Project::load(Sources {

@@ -6,7 +6,6 @@ use super::project_args::SourceArgs;
 use super::project_source::Loaded;
 use crate::api::Client;
 use crate::commands::data::project_files::ProjectImages;
-use crate::commands::workloads::exec;
 use crate::output::note;
 use anyhow::{Context, Result, bail};
 use bramble_core::model::AppId;
@@ -79,7 +78,6 @@ pub(super) async fn pull(
     services: &[String],
     quiet: bool,
 ) -> Result<bool> {
-    exec::require_support(client, "pull needs").await?;
     let loaded = Loaded::open(client, source, services).await?;
     let model = loaded.project.model();
     if let Some(unknown) = services.iter().find(|service| model["services"][service].is_null()) {

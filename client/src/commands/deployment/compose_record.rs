@@ -16,6 +16,7 @@ use crate::output::{note, print_json};
 use crate::table::Table;
 use anyhow::{Context, Result, ensure};
 use bramble_core::model::AppId;
+use bramble_core::remedy::Operation;
 use bramble_protocol::native::{ProjectPatch, ProjectSource, ProjectView, VolumeAction};
 use bramble_protocol::operations as op;
 use clap::Subcommand;
@@ -197,9 +198,9 @@ fn missing_files(name: &str, source: &ProjectSource) -> Vec<String> {
     }
     if !copied.is_empty() {
         warnings.push(format!(
-            "the source does not include {}. Before you deploy from this directory, get them with \
-             `bramble compose -p {name} cp SERVICE:PATH .`",
-            copied.join(", ")
+            "the source does not include {}. Before you deploy from this directory, get them with `{}`",
+            copied.join(", "),
+            Operation::CopyFromProject { project: name.to_string() }
         ));
     }
     warnings

@@ -7,7 +7,7 @@ use super::{docker, project};
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::commands::wait::{Until, WaitArgs};
-use crate::commands::workloads::exec::{self, ExecOptions};
+use crate::commands::workloads::exec::ExecOptions;
 use anyhow::{Context, Result};
 use bramble_core::model::{
     LABEL_DEVICES, LABEL_LIFECYCLE, LABEL_NETWORK_OF, LABEL_OMIT_ENV, LABEL_SECRET_FILES,
@@ -64,7 +64,6 @@ pub async fn run(
     source: SourceArgs,
     args: RunArgs,
 ) -> Result<u8> {
-    exec::require_support(client, "compose run needs").await?;
     let entrypoint = args
         .entrypoint
         .as_deref()

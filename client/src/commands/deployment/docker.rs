@@ -12,6 +12,7 @@ use crate::output::{note, print};
 use anyhow::{Result, bail, ensure};
 use bramble_compose::{Cluster, Input, Options, ParsedRunArgs, Request};
 use bramble_core::model::LABEL_CONTAINER_NAME;
+use bramble_core::remedy::Operation;
 use bramble_protocol::native::PlanRequest;
 use bramble_protocol::operations as op;
 use clap::Args;
@@ -41,7 +42,7 @@ pub fn is_docker_format(file: &str, content: &str) -> bool {
     let is_yaml = Path::new(file)
         .extension()
         .is_some_and(|extension| extension == "yaml" || extension == "yml");
-    let first = content.trim_start_matches('\u{feff}').trim_start();
+    let first = content.trim_start();
     let is_compose =
         || first.lines().any(|line| ["services:", "include:"].contains(&line.trim_end()));
     is_yaml
@@ -123,8 +124,8 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<
     let response = match client.create_app(&app).await {
         Err(error) if error.status() == Some(StatusCode::CONFLICT) => {
             bail!(
-                "app {id} already exists. Use --name NAME, or remove it with `bramble rm \
-                 {id}`"
+                "app {id} already exists. Use --name NAME, or remove it with `{}`",
+                Operation::Remove { app: id.to_string(), group: false }
             )
         }
         response => response?,
@@ -164,15 +165,8 @@ async fn run_once(
     };
     let mut cluster = facts::cluster(client, needs).await?;
     // A run has no earlier persistent volumes.
-    cluster
-        .storage
-        .iter_mut()
-        .for_each(|storage| storage.volumes.retain(|volume| volume.name.is_some()));
+    cluster.storage.volumes.retain(|volume| volume.name.is_some());
     let is_interactive = option(options, &["interactive"]) == Some("true");
-    ensure!(
-        cluster.is_current || !is_interactive,
-        "run -i needs a newer version of bramble on all nodes"
-    );
     let mut app = definition(client, Input::OneOff(&arguments), cluster, false).await?;
     if let Some(name) = option(options, &["name"]) {
         app["labels"][LABEL_CONTAINER_NAME] = name.into();

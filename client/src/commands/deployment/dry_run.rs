@@ -12,7 +12,6 @@ use bramble_protocol::operations as op;
 use bramble_protocol::rest::parse::Kind;
 use http::StatusCode;
 use serde_json::json;
-use std::io::{IsTerminal, stdout};
 
 pub async fn run(client: &Client, global: &GlobalArgs, mut definition: Definition) -> Result<u8> {
     definition.preserve_instance_counts(client).await?;
@@ -54,8 +53,7 @@ pub async fn print_changes(
         return print_json(json).map(|()| 0);
     }
     let mut head = vec!["APP", "ACTION", "INSTANCES", "DATA", "CHANGED FIELDS"];
-    // Output to a pipe keeps its columns.
-    if stdout().is_terminal() && changes.iter().any(|change| !change.nodes.is_empty()) {
+    if changes.iter().any(|change| !change.nodes.is_empty()) {
         head.extend(["NODES", "DIGEST"]);
     }
     let mut table = Table::new(&head);

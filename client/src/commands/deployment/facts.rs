@@ -7,7 +7,6 @@ use anyhow::Result;
 use bramble_compose::{Cluster, Facts, Plan, Request, TranslateError};
 use bramble_protocol::native::Projects;
 use bramble_protocol::operations as op;
-use http::StatusCode;
 use serde::de::DeserializeOwned;
 
 /// The facts that not every input depends on.
@@ -25,8 +24,7 @@ impl Needs {
     pub const NAMES: Self = Self { networks: false, placement: false, ..Self::ALL };
 }
 
-/// Returns `None` unless the response is needed, or if the masters are too old for the endpoint. Guessing after
-/// any other error could deploy a private service without its network.
+/// Sends a request only if its response is needed.
 async fn optional<T: DeserializeOwned>(
     is_needed: bool,
     request: impl Future<Output = Result<ApiResponse<T>, ClientError>>,
@@ -34,14 +32,11 @@ async fn optional<T: DeserializeOwned>(
     if !is_needed {
         return Ok(None);
     }
-    match request.await {
-        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(None),
-        response => response?.parse().map(Some),
-    }
+    request.await?.parse().map(Some)
 }
 
 pub(super) async fn projects(client: &Client) -> Result<Projects> {
-    Ok(optional(true, client.call(op::ListProjects::new())).await?.unwrap_or_default())
+    client.call(op::ListProjects::new()).await?.parse()
 }
 
 pub(super) async fn cluster(client: &Client, needs: Needs) -> Result<Cluster> {
@@ -71,11 +66,6 @@ pub(super) async fn cluster(client: &Client, needs: Needs) -> Result<Cluster> {
         optional(needs.volumes, Box::pin(client.call(op::ListVolumes::new().usage(Some(false))))),
     )?;
     let agents = agents.unwrap_or_default();
-    // A new cluster answers requests before its first agent has registered.
-    let level = match agents.iter().map(|agent| agent.feature_level).min() {
-        Some(level) => level,
-        None => client.call(op::GetStatus::new()).await?.parse()?.feature_level,
-    };
     let tasks = tasks
         .into_iter()
         .flat_map(|list| list.tasks)
@@ -90,9 +80,8 @@ pub(super) async fn cluster(client: &Client, needs: Needs) -> Result<Cluster> {
         apps,
         tasks,
         agents,
-        level,
         api_port,
-        tunnels,
+        tunnels: tunnels.unwrap_or_default(),
         networks,
         volumes: volumes.unwrap_or_default(),
         projects,
@@ -125,12 +114,7 @@ pub(super) async fn complete(
     draft: &Plan,
     dry_run: bool,
 ) -> Result<Plan> {
-    if draft.awaits_tunnel_test {
-        cluster.record_tunnel_test(
-            async { client.call(op::CheckTunnels::new()).await?.parse() }.await,
-        );
-    }
-    let mut lookups = draft.lookups(cluster, dry_run);
+    let mut lookups = draft.lookups(dry_run);
     // A run has no volumes of its own, so only the tag matters.
     lookups.retain(|lookup| {
         lookup.policy == bramble_protocol::native::PullPolicy::Always

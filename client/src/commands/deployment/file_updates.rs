@@ -6,11 +6,11 @@ use crate::api::Client;
 use crate::commands::data::images::streamed;
 use crate::output::note;
 use crate::private_file::temporary_file;
-use crate::table::size;
 use anyhow::{Result, bail};
 use bramble_core::model::{
     FILE_VOLUME_ENTRY, FILE_VOLUME_SUFFIX, FILES_IMAGE_ENTRY, VOLUME_LABEL_LOCAL_PATH,
 };
+use bramble_core::units::format_size;
 use bramble_io::file_list::DIRECTORY;
 use bramble_protocol::native::{EXPECTED_FILES_NAME, FileList, SENT_FILES_NAME, VolumeView};
 use bramble_protocol::operations as op;
@@ -177,7 +177,8 @@ impl FileUpdate {
 
     pub async fn apply(&self, client: &Client, dry_run: bool) -> Result<()> {
         let Self { volume, source, content, changed, deleted } = self;
-        let mut what = format!("{changed} changed file(s) of {source} ({})", size(content.bytes));
+        let mut what =
+            format!("{changed} changed file(s) of {source} ({})", format_size(content.bytes));
         if *deleted > 0 {
             what += &format!(", including {deleted} deletion(s)");
         }

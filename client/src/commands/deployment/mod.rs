@@ -2,7 +2,6 @@
 
 mod binds;
 pub(super) mod build;
-mod compat;
 pub(super) mod compose;
 mod compose_args;
 mod compose_containers;

@@ -7,7 +7,7 @@ use super::project_args::{ProjectArgs, Pull, Verb};
 use super::project_source::{self, Loaded, Origin};
 use super::resources::{self, Images, Provisioner};
 use super::submit::Submitted;
-use super::{binds, compat, compose_files, dry_run};
+use super::{binds, compose_files, dry_run};
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::commands::data::project_files::ProjectImages;
@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail, ensure};
 use bramble_compose::{Cluster, Identity, Input, Options, PathUse, Plan, Request, Source};
 use bramble_core::model::{LocalPaths, qualified_name};
 use bramble_protocol::native::{
-    ApplyOptions, LocalFiles, PlanRequest, PlannedAction, ProjectRequest, ProjectSource, Recreate,
+    ApplyOptions, LocalFiles, PlannedAction, ProjectRequest, ProjectSource, Recreate,
 };
 use bramble_protocol::operations as op;
 use std::path::Path;
@@ -70,7 +70,7 @@ async fn plan_loaded<'a>(
         identity: Some(&identity),
         options: &options,
     };
-    set_local(&mut cluster, &local);
+    cluster.storage.local.clone_from(&local);
     let mut draft = facts::plan(request, &cluster)?;
     let mut files = Images::new();
     let store = ProjectImages::new(client, &identity.group);
@@ -93,19 +93,19 @@ async fn plan_loaded<'a>(
             .iter()
             .map(|(source, (reference, _))| (source.key(), reference.clone()))
             .collect();
-        set_local(&mut cluster, &local);
+        cluster.storage.local.clone_from(&local);
         if !draft.builds.is_empty() {
             let builder = Builder { args: &args.options.build, directory, store: &store, dry_run };
             local.built =
                 builder.run(client, &draft.builds, &facts::plan(request, &cluster)?.apps).await?;
-            set_local(&mut cluster, &local);
+            cluster.storage.local.clone_from(&local);
             draft = facts::plan(request, &cluster)?;
         }
     } else {
         ensure!(!args.options.build.build, "--build needs the project's directory");
     }
     if args.options.pull == Some(Pull::Never) {
-        require_images(client, &draft, &cluster).await?;
+        require_images(client, &draft).await?;
     }
     let plan = facts::complete(client, request, &mut cluster, &draft, dry_run).await?;
     if loaded.directory().is_some() {
@@ -114,10 +114,6 @@ async fn plan_loaded<'a>(
     definition::classify(plan.definition())?.warn(&loaded.title);
     let loaded = Loaded { source: ProjectSource { local, ..loaded.source }, ..loaded };
     Ok(Planned { client, args, loaded, identity, cluster, plan, files, store })
-}
-
-fn set_local(cluster: &mut Cluster, local: &LocalFiles) {
-    cluster.storage.iter_mut().for_each(|storage| storage.local.clone_from(local));
 }
 
 fn is_edited(cluster: &Cluster, identity: &Identity) -> bool {
@@ -133,8 +129,7 @@ fn options(
     own_node: Option<String>,
 ) -> Result<Options> {
     let selection = &args.selection;
-    let is_like_docker =
-        selection.command != Verb::Deploy && own_node.is_some() && cluster.is_current;
+    let is_like_docker = selection.command != Verb::Deploy && own_node.is_some();
     let default = if is_like_docker { LocalPaths::Bind } else { LocalPaths::Copy };
     ensure!(
         args.options.local_paths.is_none() || loaded.directory().is_some(),
@@ -193,9 +188,9 @@ fn local_files(
     Ok(local)
 }
 
-async fn require_images(client: &Client, plan: &Plan, cluster: &Cluster) -> Result<()> {
+async fn require_images(client: &Client, plan: &Plan) -> Result<()> {
     let present = client.call(op::ListImages::new()).await?.parse()?;
-    for image in plan.lookups(cluster, true).iter().flat_map(|lookup| &lookup.images) {
+    for image in plan.lookups(true).iter().flat_map(|lookup| &lookup.images) {
         ensure!(
             present.iter().any(|view| view.reference == qualified_name(image)),
             "no node has {image}. Load it, or remove --pull never"
@@ -262,14 +257,6 @@ impl Planned<'_> {
             .secrets
             .keys()
             .for_each(|name| note!("note: the deployment stores the secret {name}"));
-        if !self.cluster.projects.supported {
-            return dry_run::run(
-                self.client,
-                global,
-                definition::classify(self.plan.definition())?,
-            )
-            .await;
-        }
         let response = self
             .client
             .send(op::ApplyProject::new(&self.identity.group).dry_run(true), &request)
@@ -297,23 +284,15 @@ impl Planned<'_> {
         let prepared = Box::pin(provisioner.prepare(&plan.resources)).await?;
         let binds = Some(&plan.resources.binds)
             .filter(|binds| !binds.is_empty() && self.loaded.directory().is_some());
-        if binds.is_some()
-            || !prepared.is_empty()
-            || !self.files.is_empty()
-            || (!cluster.projects.supported && !request.secrets.is_empty())
-        {
+        if binds.is_some() || !prepared.is_empty() || !self.files.is_empty() {
             self.check(&request, force).await?;
         }
         if let Some(binds) = binds {
             binds::bind(client, cluster, group, binds).await?;
         }
         Box::pin(provisioner.apply(&self.files, prepared)).await?;
-        let mut submitted = if cluster.projects.supported {
-            let response = client.send(op::ApplyProject::new(group).force(force), &request).await?;
-            Submitted::of_project(&response.parse()?)
-        } else {
-            Box::pin(compat::submit(client, plan, &request, cluster.is_current, force)).await?
-        };
+        let response = client.send(op::ApplyProject::new(group).force(force), &request).await?;
+        let mut submitted = Submitted::of_project(&response.parse()?);
         plan.removed.iter().for_each(|id| note!("note: removing {id}, which is not in the file"));
         submitted.group = Some(group.clone());
         Ok(submitted)
@@ -321,19 +300,8 @@ impl Planned<'_> {
 
     /// Fails if the cluster would reject the deployment.
     async fn check(&self, request: &ProjectRequest, force: bool) -> Result<()> {
-        let mut changes = if self.cluster.projects.supported {
-            self.client
-                .send(op::ApplyProject::new(&self.identity.group).dry_run(true), request)
-                .await?
-                .parse()?
-                .changes
-        } else {
-            self.client
-                .send(op::PlanDeployment::new(), &PlanRequest::Apps(request.apps.clone().into()))
-                .await?
-                .parse()?
-                .changes
-        };
+        let dry_run = op::ApplyProject::new(&self.identity.group).dry_run(true);
+        let mut changes = self.client.send(dry_run, request).await?.parse()?.changes;
         changes.retain(|change| change.action != PlannedAction::Unchanged);
         if force || changes.is_empty() {
             return Ok(());

@@ -8,6 +8,7 @@ use crate::commands::terminal::confirm;
 use crate::output::note;
 use anyhow::{Context, Result, ensure};
 use bramble_compose::{Cluster, Identity, Naming, Project, load_stored};
+use bramble_core::remedy::Operation;
 use bramble_protocol::native::ProjectSource;
 use bramble_protocol::operations as op;
 use similar::TextDiff;
@@ -52,7 +53,6 @@ pub(super) async fn fetch(
             "the cluster has no such source of a project named {name}. Run the command in the project's directory"
         )
     };
-    ensure!(facts::projects(client).await?.supported, missing());
     let stored = client.call(op::GetProjectSource::new(name).revision(revision)).await?.parse()?;
     Ok((stored.source.with_context(missing)?, stored.basis))
 }
@@ -150,7 +150,8 @@ impl Loaded {
         );
         ensure!(
             is_confirmed || (stdin().is_terminal() && confirm("Discard it?")?),
-            "nothing was changed. Get the edited files with `bramble compose -p {name} save DIRECTORY`, or add --yes"
+            "nothing was changed. Get the edited files with `{}`, or add --yes",
+            Operation::SaveProject { project: name.to_string() }
         );
         Ok(())
     }

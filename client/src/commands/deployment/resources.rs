@@ -7,9 +7,9 @@ use crate::api::Client;
 use crate::commands::data::project_files::{ProjectImages, SEEDS};
 use crate::commands::data::volumes;
 use crate::output::note;
-use crate::table::size;
 use anyhow::{Context, Result};
 use bramble_compose::{Cluster, Identity, PlannedVolume, Resources, Source};
+use bramble_core::units::format_size;
 use bramble_protocol::native::VolumeSettings;
 use bramble_protocol::operations as op;
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,17 +76,13 @@ impl Provisioner<'_> {
             {
                 let path = locate(directory, source);
                 if !volume.exists {
-                    let content = if self.cluster.is_current {
-                        initial_content(&path)?
-                    } else {
-                        Content::of_path(&path)?
-                    };
+                    let content = initial_content(&path)?;
                     let reference =
                         seed.insert(content.reference(&format!("{}{SEEDS}", self.store.group))?);
                     prepared
                         .seeds
                         .insert(Source::Path(source.clone()), (reference.clone(), content));
-                } else if self.cluster.is_current {
+                } else {
                     let found = self
                         .client
                         .call(op::GetVolume::new(name).usage(Some(false)))
@@ -104,7 +100,7 @@ impl Provisioner<'_> {
                     );
                 }
             }
-            let request = volume.request(name, self.identity, self.cluster);
+            let request = volume.request(name, self.identity);
             prepared.volumes.extend(
                 request.map(|settings| (name, volume, VolumeSettings { seed, ..settings })),
             );
@@ -145,10 +141,10 @@ impl Provisioner<'_> {
             match (present.insert(reference), self.dry_run) {
                 (false, _) => {}
                 (true, true) => {
-                    note!("note: the deployment sends {what} ({})", size(content.bytes))
+                    note!("note: the deployment sends {what} ({})", format_size(content.bytes))
                 }
                 (true, false) => {
-                    note!("sending {what} ({})", size(content.bytes));
+                    note!("sending {what} ({})", format_size(content.bytes));
                     // The files can be larger than a /tmp in memory.
                     let directory =
                         tempfile::tempdir_in("/var/tmp").or_else(|_| tempfile::tempdir())?;

@@ -9,6 +9,7 @@ use crate::commands::wait::{self, WaitArgs};
 use crate::output::note;
 use anyhow::{Context, Result, bail, ensure};
 use bramble_compose::project_id;
+use bramble_core::remedy::Operation;
 use bramble_protocol::native::RollbackTargetView;
 use bramble_protocol::operations as op;
 use clap::Args;
@@ -53,7 +54,8 @@ pub async fn run(
     }
     ensure!(
         !args.dry_run,
-        "--dry-run applies only to a project. See `bramble app versions {name}`"
+        "--dry-run applies only to a project. See `{}`",
+        Operation::AppVersions { app: name.to_string() }
     );
     let target = match args.version {
         Some(version) => RollbackTargetView { version, image: None },
@@ -73,7 +75,10 @@ pub(super) async fn project(
     args: RollbackOptions,
 ) -> Result<u8> {
     let revision = args.version.map(|text| text.parse()).transpose().ok().with_context(|| {
-        format!("expected the number of a revision from `bramble compose -p {name} history`")
+        format!(
+            "expected the number of a revision from `{}`",
+            Operation::ProjectHistory { project: name.to_string() }
+        )
     })?;
     let force = args.force || replaces_own_deployment(client, &project_id(name), true).await?;
     let request = op::RollBackProject::new(name)
@@ -108,21 +113,8 @@ fn render(app: &str, target: &RollbackTargetView) -> String {
 }
 
 async fn rollback_target(client: &Client, app: &str) -> Result<RollbackTargetView> {
-    let response = client.call(op::ExplainApp::new(app)).await?;
-    if response.json.get("wayBack").is_none() {
-        return previous_version(client, app).await;
-    }
-    match response.parse()?.way_back {
+    match client.call(op::ExplainApp::new(app)).await?.parse()?.way_back {
         Some(target) => Ok(target),
         None => bail!("{app} has no earlier working version. Specify a version to roll back to"),
-    }
-}
-
-/// Returns the version before the current one. This is the fallback for older nodes, which do not
-/// report which versions worked.
-async fn previous_version(client: &Client, app: &str) -> Result<RollbackTargetView> {
-    match client.app_versions(app).await?.parse()?.versions.into_iter().nth(1) {
-        Some(version) => Ok(RollbackTargetView { version, image: None }),
-        None => bail!("{app} has no earlier version"),
     }
 }

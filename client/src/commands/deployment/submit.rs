@@ -10,6 +10,7 @@ use crate::commands::wait::{self, WaitArgs};
 use crate::output::note;
 use anyhow::{Result, bail};
 use bramble_core::model::PROVIDER_NAMED;
+use bramble_core::remedy::Operation;
 use bramble_protocol::native::{PlannedAction, ProjectPlan, UpdateState, UpdateView};
 use bramble_protocol::operations as op;
 use bramble_protocol::rest::parse::Kind;
@@ -141,8 +142,12 @@ pub(super) fn aftermath(id: &str, update: &UpdateView) -> String {
         UpdateState::RolledBack => format!("\n{id} was rolled back to its previous image{data}"),
         UpdateState::Failed => format!(
             "\n{id} was not rolled back, because it may have migrated its data. To return to the old image, run \
-             `bramble app rollback {id} {} --force`{data}",
-            update.previous_version
+             `{}`{data}",
+            Operation::RollBackApp {
+                app: id.to_string(),
+                version: Some(update.previous_version.clone()),
+                force: true
+            }
         ),
         _ => String::new(),
     }

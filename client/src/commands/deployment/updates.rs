@@ -1,13 +1,12 @@
 //! `outdated` and `update`: finds the image tags that have moved, and deploys their new digests.
 
 use super::project_args::UpdateOptions;
-use super::{compat, facts};
 use crate::api::Client;
 use crate::api::marathon::App;
 use crate::api::with_retries;
 use crate::commands::args::GlobalArgs;
 use crate::commands::wait::{self, Until, WaitArgs};
-use crate::commands::workloads::{exec, names};
+use crate::commands::workloads::names;
 use crate::output::{note, print, print_json};
 use crate::table::{Table, short_digest};
 use anyhow::{Result, anyhow, ensure};
@@ -78,7 +77,6 @@ async fn look_up(client: &Client, images: &mut [AppImage], dry_run: bool) -> Res
 }
 
 pub async fn outdated(client: &Client, global: &GlobalArgs, args: OutdatedArgs) -> Result<u8> {
-    exec::require_support(client, "outdated needs").await?;
     let (apps, mut images) = (
         named_apps(client, &args.names).await?,
         client.call(op::ListAppImages::new()).await?.parse()?,
@@ -109,7 +107,6 @@ pub async fn outdated(client: &Client, global: &GlobalArgs, args: OutdatedArgs) 
 }
 
 pub async fn update(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> Result<u8> {
-    exec::require_support(client, "update needs").await?;
     let (apps, mut images) = (
         named_apps(client, &args.names).await?,
         client.call(op::ListAppImages::new()).await?.parse()?,
@@ -117,12 +114,8 @@ pub async fn update(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> R
     images.retain(|image| apps.iter().any(|app| app.id == image.app));
     ensure!(look_up(client, &mut images, false).await?, "nothing was updated");
     images.retain(|image| image.is_outdated() || image.reloaded);
-    if facts::projects(client).await?.supported {
-        for name in update_targets(&args.names, apps) {
-            Box::pin(update_together(client, &name, &images, &args.options)).await?;
-        }
-    } else {
-        Box::pin(compat::update_in_order(client, apps, &images, &args.options)).await?;
+    for name in update_targets(&args.names, apps) {
+        Box::pin(update_together(client, &name, &images, &args.options)).await?;
     }
     match (global.json, images.is_empty()) {
         (true, _) => print_json(&json!(images)),

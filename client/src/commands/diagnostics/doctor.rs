@@ -1,11 +1,13 @@
 //! `doctor`: reports the active alerts and how to fix them.
 
-use crate::api::{Client, ClientError, compat};
+use crate::api::{Client, ClientError};
 use crate::commands::args::GlobalArgs;
 use crate::output::{print, print_json};
 use anyhow::Result;
-use bramble_core::alerts::{Alert, AlertScope, AlertSubject, host_alert};
+use bramble_core::alerts::{Alert, AlertKind, AlertScope, AlertSubject, host_alert};
+use bramble_core::level::check_window;
 use bramble_core::model::{AgentId, HostAlert};
+use bramble_core::remedy::Remedy;
 use bramble_protocol::native::AlertView;
 use bramble_protocol::operations as op;
 use bramble_protocol::{ALERTS_FILE, codec};
@@ -19,7 +21,21 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
         }
         response => {
             let mut status = response?.parse()?;
-            compat::complete_alerts(client, &mut status).await;
+            // A leader outside the window cannot report it.
+            if status.elected
+                && let Err(mismatch) = check_window(status.feature_level)
+            {
+                let what = format!(
+                    "this program does not work with the leader, because {}",
+                    mismatch.problem()
+                );
+                let remedy = Remedy::outside(
+                    "use the cluster's release on all nodes, or follow \"Skip releases\" in the upgrade guide",
+                );
+                status.attention.push(
+                    AlertSubject::Cluster.alert(AlertKind::VersionMismatch, what, remedy).into(),
+                );
+            }
             // Only the leader knows which nodes are connected.
             (status.attention, if status.elected { status.agents.len() } else { 0 })
         }
@@ -28,7 +44,10 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
         alerts.extend(local_alerts(global));
     }
     if global.json {
-        let finding = |AlertView { kind, subject, what, remedy }: &AlertView| json!({ "kind": kind, "host": subject, "what": what, "advice": remedy });
+        let finding = |alert: &AlertView| {
+            let AlertView { kind, subject, what, remedy, steps } = alert;
+            json!({ "kind": kind, "host": subject, "what": what, "advice": remedy, "steps": steps })
+        };
         print_json(&alerts.iter().map(finding).collect())?;
     } else {
         print(&render(&alerts, agents))?;
@@ -68,8 +87,8 @@ mod tests {
             ("no problems found on 2 nodes\n", 0)
         );
         for kind in AlertKind::ALL.iter().map(|kind| kind.name()).chain(["from-a-later-release"]) {
-            let (subject, what, remedy) = ("x".into(), "broken".into(), "fix it".into());
-            let alerts = [AlertView { kind: kind.into(), subject, what, remedy }];
+            let alerts =
+                [AlertView::new(kind, "x".into(), "broken".into(), Remedy::outside("fix it"))];
             assert_eq!(render(&alerts, 2), "x: broken\n  fix it\n");
             let is_workload =
                 ["app-", "job-", "update-", "route-", "authentication-", "waits-for-you"]

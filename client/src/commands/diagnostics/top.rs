@@ -3,8 +3,9 @@
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::output::{print, print_json};
-use crate::table::{Table, size};
+use crate::table::Table;
 use anyhow::Result;
+use bramble_core::units::format_size;
 use bramble_protocol::gateway::AppTraffic;
 use bramble_protocol::native::NodeUsageView;
 use bramble_protocol::operations as op;
@@ -131,8 +132,8 @@ fn render(previous: &[NodeUsageView], current: &[NodeUsageView], seconds: f64) -
         table.row(vec![
             name,
             format!("{cpus:.2}/{}", host.cpus),
-            format!("{}/{}", size(memory), size(host.memory_bytes)),
-            size(host.disk_free_bytes),
+            format!("{}/{}", format_size(memory), format_size(host.memory_bytes)),
+            format_size(host.disk_free_bytes),
             temperature.map_or_else(|| "-".into(), |degrees| format!("{degrees}C")),
         ]);
     }
@@ -144,7 +145,7 @@ fn render(previous: &[NodeUsageView], current: &[NodeUsageView], seconds: f64) -
             app.clone(),
             row.tasks.to_string(),
             format!("{:.2}", row.cpus),
-            size(row.memory),
+            format_size(row.memory),
             format!("{:.1}", row.requests),
             format!("{:.1}", row.errors),
         ]);
@@ -196,6 +197,6 @@ mod tests {
         let rows: Vec<Vec<&str>> =
             text.lines().map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(rows[1][..2], ["pi-1", "2.00/4"]);
-        assert_eq!(rows[4], ["/web", "1", "1.00", "2.0MB", "50.0", "0.0"]);
+        assert_eq!(rows[4], ["/web", "1", "1.00", "1.9", "MiB", "50.0", "0.0"]);
     }
 }

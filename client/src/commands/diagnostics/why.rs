@@ -8,6 +8,7 @@ use crate::output::print;
 use crate::table::age;
 use anyhow::Result;
 use bramble_core::alerts::AlertScope;
+use bramble_core::remedy::Operation;
 use bramble_protocol::native::{ForecastView, ObstacleView, PortConflictView, TaskExitView, Why};
 use bramble_protocol::operations as op;
 use clap::Args;
@@ -145,11 +146,13 @@ fn exit_lines(why: &Why) -> Vec<String> {
     }
     // A task that never ran has no output.
     if let Some(exit) = why.ends.iter().rev().find(|exit| exit.ran_seconds.is_some()) {
-        lines.push(format!("run `bramble logs {} --stderr` for details", exit.task_id));
+        let logs = Operation::Logs { target: exit.task_id.clone(), stderr: true, since: None };
+        lines.push(format!("run `{logs}` for details"));
         // The first failure of a crash loop often differs from the last ones.
         if why.ends.len() > 1 {
-            let app = why.app.trim_start_matches('/');
-            lines.push(format!("run `bramble logs {app} --since 30d` for the first failure"));
+            let target = why.app.trim_start_matches('/').into();
+            let logs = Operation::Logs { target, stderr: false, since: Some("30d".into()) };
+            lines.push(format!("run `{logs}` for the first failure"));
         }
     }
     lines
@@ -220,6 +223,7 @@ mod tests {
     #[test]
     fn output_names_missing_resources_and_remedies() {
         let reason = ReasonView {
+            steps: <_>::default(),
             reason: "InsufficientCpus".into(),
             missing: "cpus: needs 2, 0.5 free, 1.5 short".into(),
             change: "set cpus to 0.5 or less, or free 1.5".into(),
@@ -263,7 +267,11 @@ mod tests {
     #[test]
     fn every_kind_of_alert_is_a_problem() {
         for &kind in AlertKind::ALL {
-            let alerts = vec![AlertSubject::Cluster.alert(kind, "broken", "fix it").into()];
+            let alerts = vec![
+                AlertSubject::Cluster
+                    .alert(kind, "broken", bramble_core::remedy::Remedy::outside("fix it"))
+                    .into(),
+            ];
             let text = render(&Why { alerts, ..Why::default() });
             assert!(text.contains("broken") && !text.contains("no problems found"), "{text}");
         }

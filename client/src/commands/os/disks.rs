@@ -4,8 +4,10 @@ use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::commands::terminal::confirm;
 use crate::output::{note, print};
-use crate::table::{Table, size};
+use crate::table::Table;
 use anyhow::{Context, Result, bail};
+use bramble_core::remedy::Operation;
+use bramble_core::units::format_size;
 use bramble_protocol::message::{DiskChange, DiskUse, OsDisk};
 use bramble_protocol::operations as op;
 use clap::Args;
@@ -38,7 +40,7 @@ pub async fn list(client: &Client, global: &GlobalArgs, node: &str) -> Result<u8
         table.row(vec![
             disk.name,
             disk.model,
-            size(disk.size_bytes),
+            format_size(disk.size_bytes),
             disk.content.join(", "),
             uses.join(", "),
         ]);
@@ -65,7 +67,10 @@ pub async fn put_to_use(
         .into_iter()
         .find(|other| other.name == disk);
     let disk = found.with_context(|| {
-        format!("{node} has no disk '{disk}'. List them with `bramble os disks {node}`")
+        format!(
+            "{node} has no disk '{disk}'. List them with `{}`",
+            Operation::ListDisks { node: node.to_string() }
+        )
     })?;
     // The node refuses a disk that is in use, unless its data moves back to the system disk.
     let erase = (format || purpose != DiskUse::Mount) && !disk.is_in_use();
@@ -100,6 +105,6 @@ pub async fn put_to_use(
 fn describe(disk: &OsDisk) -> String {
     let content =
         if disk.content.is_empty() { "no file system".into() } else { disk.content.join(", ") };
-    let model = format!("{} {}", disk.model, size(disk.size_bytes));
+    let model = format!("{} {}", disk.model, format_size(disk.size_bytes));
     format!("{} ({}, {content})", disk.name, model.trim())
 }

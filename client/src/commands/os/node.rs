@@ -8,6 +8,7 @@ use crate::api::{ApiResult, Client, ClientError, response_error};
 use crate::commands::data::images::{UploadRejected, follow, progress_bar, streamed};
 use crate::output::print_best_effort;
 use anyhow::{Context, Error, Result, anyhow, bail};
+use bramble_core::remedy::Operation;
 use bramble_protocol::message::OsSlots;
 use bramble_protocol::native::{AgentView, MasterView, OsView};
 use bramble_protocol::operations as op;
@@ -148,8 +149,8 @@ impl NodeUpdate<'_> {
             apps => format!("; stopped until then: {}", apps.join(", ")),
         };
         self.report(&format!(
-            "stays drained until `bramble node undrain {}`{stopped_apps_note}",
-            self.host
+            "stays drained until `{}`{stopped_apps_note}",
+            Operation::Undrain { node: self.host.to_string() }
         ));
         Ok(())
     }
@@ -163,7 +164,10 @@ impl NodeUpdate<'_> {
     /// Returns a hint to undrain the node if this update left it drained, or else an empty string.
     pub fn stays_drained(&self) -> String {
         if self.stage.drained.load(Ordering::Relaxed) {
-            format!(". The node remains drained; run `bramble node undrain {}`", self.host)
+            format!(
+                ". The node remains drained; run `{}`",
+                Operation::Undrain { node: self.host.to_string() }
+            )
         } else {
             String::new()
         }

@@ -10,10 +10,11 @@ use crate::commands::cluster::network;
 use crate::commands::data::project_files::remove_unused_files;
 use crate::commands::data::volumes;
 use crate::commands::wait::{self, WaitArgs};
-use crate::output::{note, print, print_json, report};
+use crate::output::{note, print, print_json};
 use crate::table::Table;
 use anyhow::{Result, bail};
 use bramble_core::model::{AppId, LABEL_LIFECYCLE};
+use bramble_core::remedy::Operation;
 use bramble_core::services::name_of;
 use bramble_protocol::operations as op;
 use clap::Args;
@@ -195,8 +196,8 @@ async fn request_action(
             groups::apply(client, action, apps, force, &args.wait).await?;
             return match (global.json, args.wait.wait) {
                 (true, _) => print_json(&json!({ "apps": ids })),
-                (false, true) => report(&format!("{verb} {}: done", ids.join(", ")), "done"),
-                (false, false) => report(&format!("{verb} {}", ids.join(", ")), "accepted"),
+                (false, true) => print(&format!("{verb} {}: done\n", ids.join(", "))),
+                (false, false) => print(&format!("{verb} {}\n", ids.join(", "))),
             }
             .map(|()| 0);
         }
@@ -213,7 +214,10 @@ async fn request_action(
         Action::Restart => {
             let response = client.restart_app(id, force).await?;
             if client.app(id).await?.parse()?.app.is_some_and(|app| app.instances == 0) {
-                note!("note: {id} has no instances to restart. Start it with `bramble start {id}`");
+                note!(
+                    "note: {id} has no instances to restart. Start it with `{}`",
+                    Operation::Start { app: id.to_string() }
+                );
             }
             return wait::report(
                 client,
@@ -292,8 +296,8 @@ pub async fn remove(
                 Some(code) => code,
                 None if client.group(app).await.is_ok() => {
                     bail!(
-                        "{app} is a group. Use `bramble rm --group {app}` to remove it and \
-                         everything in it"
+                        "{app} is a group. Use `{}` to remove it and everything in it",
+                        Operation::Remove { app: app.to_string(), group: true }
                     )
                 }
                 None => {

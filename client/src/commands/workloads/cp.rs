@@ -49,7 +49,6 @@ pub async fn copy(
     task_of: impl AsyncFn(&str) -> Result<String>,
 ) -> Result<u8> {
     let CpArgs { source, destination } = args;
-    exec::require_support(client, "cp needs").await?;
     match (remote(source), remote(destination)) {
         (Some((app, path)), None) => {
             download(client, &task_of(app).await?, path, destination).await

@@ -4,8 +4,7 @@ use crate::api::{Client, full_body, response_error};
 use crate::commands::terminal;
 use crate::output::{Stream, note, write, write_to};
 use crate::platform::Resizes;
-use anyhow::{Context, Result, bail, ensure};
-use bramble_core::level;
+use anyhow::{Context, Result, bail};
 use bramble_io as frame;
 use bramble_protocol::message::{ExecInput, ExecOutput};
 use bramble_protocol::native::EXEC_UPGRADE;
@@ -14,8 +13,6 @@ use clap::Args;
 use http::StatusCode;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 /// Maximum number of input bytes per frame.
@@ -91,26 +88,12 @@ pub async fn command(
         workdir: options.workdir.clone(),
         ..op::ExecInTask::new(task).arg(command).tty(tty)
     };
-    if !exec.env.is_empty() || exec.user.is_some() || exec.workdir.is_some() {
-        // Earlier versions ignore these parameters, and would run the command as another user.
-        require_support(client, "exec -u, -e and -w need").await?;
-    }
     connect_terminal(client, exec).await
 }
 
 /// Connects this process's standard streams to those of an interactive run, until it exits.
 pub async fn attach(client: &Client, task: &str, tty: bool) -> Result<u8> {
     connect_terminal(client, op::ExecInTask::new(task).builtin(Some("attach")).tty(tty)).await
-}
-
-/// Fails unless the masters support the features of Docker's lifecycle. `what` ends with a verb.
-pub async fn require_support(client: &Client, what: &str) -> Result<()> {
-    let level = client.call(op::GetStatus::new()).await?.parse()?.feature_level;
-    ensure!(
-        level::DOCKER_LIFECYCLE.is_in(level),
-        "{what} a newer version of bramble on all masters"
-    );
-    Ok(())
 }
 
 async fn connect_terminal(client: &Client, exec: op::ExecInTask) -> Result<u8> {
@@ -143,11 +126,10 @@ pub(super) async fn exchange(
 ) -> Result<u8> {
     let (mut reader, writer) = tokio::io::split(connection);
     let resized = Resizes::listen().context("failed to watch the terminal's size")?;
-    let accepts_bulk = Arc::new(AtomicBool::new(false));
     let input = tokio::io::BufReader::with_capacity(READ_AHEAD_BYTES, input);
     // Sending fails only with the connection, and `receive` reports that.
-    let input = tokio::spawn(send_input(input, writer, resized, tty, accepts_bulk.clone()));
-    let result = receive(&mut reader, output, &accepts_bulk).await;
+    let input = tokio::spawn(send_input(input, writer, resized, tty));
+    let result = receive(&mut reader, output).await;
     input.abort();
     result
 }
@@ -159,7 +141,6 @@ const CLOSED_MESSAGE: &str =
 async fn receive(
     reader: &mut (impl AsyncRead + Unpin),
     mut write: impl FnMut(&[u8]) -> Result<bool>,
-    accepts_bulk: &AtomicBool,
 ) -> Result<u8> {
     loop {
         let output = frame::read_frame::<ExecOutput>(reader).await;
@@ -169,8 +150,6 @@ async fn receive(
             bail!(CLOSED_MESSAGE);
         }
         match output.context("connection lost")? {
-            // An agent announces with an empty frame that it reads the faster encoding.
-            Some(ExecOutput::Bulk(bytes)) if bytes.is_empty() => accepts_bulk.store(true, Relaxed),
             Some(ExecOutput::Stdout(bytes) | ExecOutput::Bulk(bytes)) => {
                 if !write(&bytes)? {
                     return Ok(EXIT_BROKEN_PIPE);
@@ -191,7 +170,6 @@ async fn send_input(
     mut writer: impl AsyncWrite + Unpin,
     mut resized: Resizes,
     tty: bool,
-    accepts_bulk: Arc<AtomicBool>,
 ) -> Result<(), frame::FrameError> {
     let mut buffer = vec![0; INPUT_BYTES];
     let mut stdin_open = true;
@@ -204,8 +182,7 @@ async fn send_input(
                 }
                 count => {
                     let bytes = buffer[..count].to_vec();
-                    let encode = if accepts_bulk.load(Relaxed) { ExecInput::Bulk } else { ExecInput::Stdin };
-                    frame::write_frame(&mut writer, &encode(bytes)).await?;
+                    frame::write_frame(&mut writer, &ExecInput::Bulk(bytes)).await?;
                 }
             },
             () = resized.changed(), if tty => {
@@ -235,13 +212,7 @@ mod tests {
     async fn unreadable_input_is_closed() {
         let directory = tokio::fs::File::open("/").await.expect("opened");
         let (writer, mut node) = tokio::io::duplex(64);
-        tokio::spawn(send_input(
-            directory,
-            writer,
-            Resizes::listen().expect("listens"),
-            false,
-            Arc::default(),
-        ));
+        tokio::spawn(send_input(directory, writer, Resizes::listen().expect("listens"), false));
         let sent = frame::read_frame(&mut node).await.expect("read");
         assert!(matches!(sent, Some(ExecInput::StdinClosed)), "{sent:?}");
     }

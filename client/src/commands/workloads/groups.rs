@@ -156,10 +156,10 @@ async fn check_drains(client: &Client, apps: &[App]) -> Result<()> {
         let mut staying = tasks.iter().filter(|task| task.stranded);
         if let Some(task) = staying.find(|task| apps.iter().any(|app| app.id == task.app)) {
             anyhow::bail!(
-                "{0} could not start again, because {1} is drained. Nothing was stopped. Run \
-                 `bramble node undrain {1}` first",
+                "{0} could not start again, because {1} is drained. Nothing was stopped. Run `{2}` first",
                 task.app,
-                agent.name
+                agent.name,
+                bramble_core::remedy::Operation::Undrain { node: agent.name.clone() }
             );
         }
     }

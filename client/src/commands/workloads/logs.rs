@@ -12,7 +12,6 @@ use bramble_protocol::timestamp;
 use clap::Args;
 use http_body_util::BodyExt;
 use std::collections::BTreeSet;
-use std::io::{IsTerminal, stdout};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
@@ -113,9 +112,7 @@ struct Source {
 
 pub async fn run(client: &Client, LogsArgs { task, options }: LogsArgs) -> Result<u8> {
     let apps = super::names::resolve(client, &task).await.unwrap_or_default();
-    // Scripts rely on getting only the current tasks, byte for byte.
-    let includes_history =
-        !task.contains(".instance-") && (stdout().is_terminal() || options.since.is_some());
+    let includes_history = !task.contains(".instance-");
     let names =
         if apps.is_empty() { vec![task] } else { apps.into_iter().map(|app| app.id).collect() };
     if includes_history || options.needs_search() {
@@ -135,7 +132,7 @@ pub async fn print_history(client: &Client, names: &[String], args: LogOptions) 
                 .await
                 .map(|()| 0)
         }
-        // The node has no master, or one of an earlier version.
+        // The node has no master.
         Err(error) if !args.needs_search() => {
             if error.status() == Some(http::StatusCode::SERVICE_UNAVAILABLE) {
                 crate::output::note!("no leader is available, so only current tasks are shown");

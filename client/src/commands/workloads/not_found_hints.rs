@@ -4,6 +4,7 @@ use crate::api::marathon::Group;
 use crate::api::{Client, ClientError};
 use crate::commands::listings::Kind;
 use anyhow::{Error, Result};
+use bramble_core::remedy::Operation;
 use bramble_protocol::operations as op;
 use http::StatusCode;
 
@@ -48,7 +49,9 @@ pub async fn with_job_hint(client: &Client, name: &str, error: Error) -> Error {
         return ClientError::Refused { status, message: format!("{error:#}{suggestion}") }.into();
     }
     let message = format!(
-        "{name} is a job. Use `bramble job logs {name}`, `bramble job rm {name}`, or see `bramble job --help`"
+        "{name} is a job. Use `{}`, `{}`, or see `bramble job --help`",
+        Operation::JobLogs { job: name.into(), follow: false },
+        Operation::RemoveJob { job: name.into() }
     );
     ClientError::Refused { status, message }.into()
 }

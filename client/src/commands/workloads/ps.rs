@@ -21,7 +21,8 @@ use std::collections::BTreeMap;
 use std::io::{IsTerminal, stdout};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-const COLUMNS_MAX: usize = 100;
+/// A narrower terminal gets the columns that fit into this width.
+const WIDTH_MIN: usize = 100;
 
 #[derive(Args, Debug)]
 pub struct PsArgs {
@@ -39,7 +40,7 @@ pub struct PsArgs {
     #[arg(long, value_name = "KEY=VALUE", value_parser = Filter::parse)]
     filter: Vec<Filter>,
     /// Show complete IDs and all columns, as in a pipe
-    #[arg(long, alias = "wide")]
+    #[arg(long)]
     no_trunc: bool,
     /// Like `--filter status=STATUS`
     #[arg(long, value_parser = |status: &str| Filter::parse(&format!("status={status}")))]
@@ -107,7 +108,7 @@ pub async fn list(
     }
     let json = json || matches!(args.format, Some(Format::Json));
     let filters = args.filters();
-    // Older masters do not know the names of containers.
+    // Without a leader, the names of containers are unknown.
     let named = if filters.is_empty() {
         Vec::new()
     } else {
@@ -251,9 +252,13 @@ pub async fn list(
     }
     let mut exited = exited_table(&exited);
     if is_narrow {
-        table.fit(0, &["HOST", "NAME", "ADDRESS", "NETWORKS"]);
-        table.fit(COLUMNS_MAX, &["APP", "UP", "HEALTH", "PORTS"]);
-        exited.fit(COLUMNS_MAX, &["APP", "STATE", "MESSAGE", "RESTARTS", "NODE"]);
+        let columns = crate::platform::terminal_size().map_or(0, |(_, columns)| columns.into());
+        let width = WIDTH_MIN.max(columns);
+        if !table.fits(width) {
+            table.fit(0, &["HOST", "NAME", "ADDRESS", "NETWORKS"]);
+        }
+        table.fit(width, &["APP", "UP", "HEALTH", "PORTS"]);
+        exited.fit(width, &["APP", "STATE", "MESSAGE", "RESTARTS", "NODE"]);
     }
     table.sorted().print()?;
     if all {

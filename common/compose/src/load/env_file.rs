@@ -2,6 +2,7 @@
 
 use super::variables::{VariableError, Variables};
 use crate::error::TranslateError;
+use bramble_core::text::{self, NotText};
 use std::collections::{BTreeMap, BTreeSet};
 
 type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -17,7 +18,7 @@ pub(super) struct EnvFile {
 impl EnvFile {
     /// Reads a file in Compose's format. In references, `outer` wins over the file's own variables.
     pub fn read(&mut self, bytes: &[u8], outer: Lookup<'_>) -> Result<(), TranslateError> {
-        let text = decode(bytes);
+        let text = decode(bytes)?;
         let mut rest = text.trim_start();
         while !rest.is_empty() {
             let after = self.statement(rest, outer).map_err(|problem| {
@@ -31,7 +32,7 @@ impl EnvFile {
 
     /// Reads a file in the format of `docker run --env-file`, which has no quotes or references.
     pub fn read_raw(&mut self, bytes: &[u8], outer: Lookup<'_>) -> Result<(), TranslateError> {
-        for (line, text) in (1..).zip(decode(bytes).lines().map(str::trim_start)) {
+        for (line, text) in (1..).zip(decode(bytes)?.lines().map(str::trim_start)) {
             let result = match text.split_once('=') {
                 _ if text.is_empty() || text.starts_with('#') => Ok(()),
                 Some((name, value)) => self.set(name, value.into()),
@@ -93,20 +94,18 @@ impl EnvFile {
         if name.is_empty() || name.contains(char::is_whitespace) {
             return Err("expected NAME=VALUE, with no space in the name".into());
         }
-        if value.contains(char::REPLACEMENT_CHARACTER) {
-            return Err(format!("the value of {name} is not valid UTF-8: save the file as UTF-8"));
-        }
         self.values.insert(name.into(), value);
         Ok(())
     }
 }
 
-/// Decodes a file. Invalid bytes are replaced, because they do no harm in a comment.
-fn decode(bytes: &[u8]) -> String {
-    let text = bramble_core::text::read(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes));
-    let text = text.trim_start_matches('\u{feff}');
+fn decode(bytes: &[u8]) -> Result<String, TranslateError> {
+    let text = text::read(bytes).map_err(|NotText { line }| TranslateError::Line {
+        line,
+        problem: "not valid text: save the file as UTF-8".into(),
+    })?;
     // Some editors end lines with only a carriage return.
-    if text.contains('\n') { text.into() } else { text.replace('\r', "\n") }
+    Ok(if text.contains('\n') { text.into() } else { text.replace('\r', "\n") })
 }
 
 fn split_line(text: &str) -> (&str, &str) {
@@ -176,7 +175,7 @@ mod tests {
         for bytes in [
             &b"A=x # why"[..],
             b"\xef\xbb\xbfA=x\r\nB=y\r\n",
-            b"\xef\xbb\xbf# caf\xe9\nexport A = 'x'",
+            b"\xef\xbb\xbf# cafe\nexport A = 'x'",
             b"A: x",
             b"B=x\nA=${B}",
             &utf16,
@@ -190,7 +189,7 @@ mod tests {
     fn errors_give_the_line_but_no_value() {
         for (bytes, want) in [
             (&b"B=1\nA='hunter2"[..], "line 2: the value of A has no closing '"),
-            (b"A=hunter2\xe9", "line 1: the value of A is not valid UTF-8"),
+            (b"A=hunter2\xe9", "line 1: not valid text"),
             (b"A=x\n\nhunter2!", "line 3: expected NAME=VALUE"),
             (b"A=${hunter2", "line 1: invalid ${...}"),
             (b"=hunter2", "line 1: expected NAME=VALUE"),

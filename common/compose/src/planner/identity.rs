@@ -3,12 +3,11 @@
 //! The first releases set no label and always named the group after the file's directory, so an unlabelled
 //! group is matched to a file by comparing services.
 
-use super::LABEL_LOCAL_PATHS;
 use crate::cluster::{Cluster, DeployedApp};
 use crate::error::{Refusal, TranslateError};
 use crate::ids;
 use crate::load::Project;
-use bramble_core::model::{LABEL_PROJECT, LABEL_WORKING_DIR, LocalPaths};
+use bramble_core::model::{LABEL_LOCAL_PATHS, LABEL_PROJECT, LABEL_WORKING_DIR, LocalPaths};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -56,7 +55,7 @@ impl Identity {
         naming: Naming<'_>,
         cluster: &Cluster,
     ) -> Result<Self, TranslateError> {
-        // For compatibility, a file in the root directory is deployed under its project name.
+        // A file in the root directory is deployed under its project name.
         let directory_name = Some(naming.directory_name)
             .filter(|name| !name.is_empty())
             .or(project.name())
@@ -121,13 +120,14 @@ impl Identity {
     ) -> Result<LocalPaths, Refusal> {
         let copies = Vec::from_iter(self.copies(cluster));
         let services = || cluster.services(&self.group);
-        // An older client may have changed the mode without the record.
-        let current = if services().any(|app| app.label(LABEL_LOCAL_PATHS) == Some("bind")) {
-            LocalPaths::Bind
-        } else if services().next().is_some() || !copies.is_empty() {
-            LocalPaths::Copy
-        } else {
-            cluster.record(&self.group).map_or(default, |spec| spec.local_paths)
+        let current = match cluster.record(&self.group) {
+            Some(spec) => spec.local_paths,
+            None if services().any(|app| app.label(LABEL_LOCAL_PATHS).is_some()) => {
+                LocalPaths::Bind
+            }
+            // Binds would hide the data that these apps have.
+            None if services().next().is_some() || !copies.is_empty() => LocalPaths::Copy,
+            None => default,
         };
         match (requested, copies.first()) {
             (Some(LocalPaths::Bind), Some(first)) if current == LocalPaths::Copy => {
@@ -157,14 +157,9 @@ impl Identity {
             .services(&self.group)
             .filter(|app| app.bound_paths().next().is_some())
             .find_map(DeployedApp::pinned_node);
-        let node =
-            own_node.filter(|own| cluster.is_current && bound.is_none_or(|bound| bound == *own));
+        let node = own_node.filter(|own| bound.is_none_or(|bound| bound == *own));
         let home = cluster.record(&self.group).and_then(|spec| spec.home.as_deref());
-        node.ok_or_else(|| {
-            Refusal::BoundElsewhere(
-                bound.or(home).unwrap_or("a node, with all nodes up to date").into(),
-            )
-        })
+        node.ok_or_else(|| Refusal::BoundElsewhere(bound.or(home).unwrap_or("a node").into()))
     }
 
     /// Returns the names of the volumes that copy the project's local paths.
@@ -283,7 +278,7 @@ mod tests {
                 vec![ExistingVolume { users: vec!["/docker/db".into()], ..<_>::default() }];
             let cluster = Cluster {
                 apps: apps("docker", owner, deployed),
-                storage: Some(Storage { volumes, ..<_>::default() }),
+                storage: Storage { volumes, ..<_>::default() },
                 ..<_>::default()
             };
             let found = cluster.group_for(

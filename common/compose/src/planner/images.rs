@@ -24,11 +24,7 @@ pub(super) fn apply(
     }
     plan.always_pulled.retain(|image| plan.builds.iter().all(|build| build.image != *image));
     for app in &mut plan.apps {
-        let Some(built) = cluster
-            .storage
-            .as_ref()
-            .and_then(|storage| storage.local.built.get(DeployedApp(app).image()))
-        else {
+        let Some(built) = cluster.storage.local.built.get(DeployedApp(app).image()) else {
             continue;
         };
         app["container"]["docker"]["image"] = built.name.clone().into();
@@ -77,15 +73,12 @@ pub(super) fn apply(
 
 impl Plan {
     /// Returns the lookups whose results belong in [`Cluster::images`].
-    pub fn lookups(&self, cluster: &Cluster, dry_run: bool) -> Vec<PullRequest> {
+    pub fn lookups(&self, dry_run: bool) -> Vec<PullRequest> {
         let images = BTreeSet::from_iter(self.definitions().map(|app| app.image().to_string()));
         let (always, missing): (Vec<_>, Vec<_>) =
             images.into_iter().partition(|image| self.always_pulled.contains(image));
         let requests = [(missing, PullPolicy::Missing), (always, PullPolicy::Always)]
             .map(|(images, policy)| PullRequest { images, policy, dry_run });
-        requests
-            .into_iter()
-            .filter(|request| cluster.is_current && !request.images.is_empty())
-            .collect()
+        requests.into_iter().filter(|request| !request.images.is_empty()).collect()
     }
 }

@@ -5,6 +5,7 @@ use crate::cluster::{Cluster, DeployedApp};
 use crate::error::Refusal;
 use crate::load::Project;
 use bramble_core::model::AppId;
+use bramble_core::remedy::Operation;
 use std::collections::BTreeSet;
 
 pub(super) fn apply(
@@ -20,15 +21,11 @@ pub(super) fn apply(
         omitted.partition(|app| project.is_inactive(app.group_and_name().1));
     for id in orphans.iter().map(|app| app.id()) {
         if !cluster.removes_orphans {
-            plan.notes.push(format!("{id} is not in the file and keeps running. Remove it with --remove-orphans or `bramble rm {id}`"));
-        } else if let Some(app) = inactive.first().filter(|_| !cluster.projects.supported) {
-            // Older masters can only replace a whole group.
-            return Err(Refusal::InactiveRemoval { inactive: app.id().into(), orphan: id.into() });
-        } else if options.services.is_empty() || cluster.projects.supported {
+            let remove = Operation::Remove { app: id.to_string(), group: false };
+            plan.notes.push(format!("{id} is not in the file and keeps running. Remove it with --remove-orphans or `{remove}`"));
+        } else {
             plan.removed.push(AppId::new(id));
             plan.spec.services.remove(&AppId::new(id));
-        } else {
-            return Err(Refusal::PartialRemoval);
         }
     }
     plan.keeps_others =
@@ -146,9 +143,9 @@ fn abandoned_volumes(plan: &Plan, identity: &Identity, cluster: &Cluster) -> Vec
             .services(&identity.group)
             .find(|old| plan.app(old.id()).is_some() && old.mounts_volume(name))?;
         Some(format!(
-            "{} no longer mounts the volume {name}, which keeps the files that it wrote. Get them with \
-             `bramble volume export {name}`",
-            app.id()
+            "{} no longer mounts the volume {name}, which keeps the files that it wrote. Get them with `{}`",
+            app.id(),
+            Operation::ExportVolume { volume: name.to_string(), snapshot: None }
         ))
     };
     unused.filter_map(warning).collect()

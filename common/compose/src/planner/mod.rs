@@ -1,6 +1,6 @@
 //! The one planner: turns an input and the facts about a cluster into everything that its deployment does.
 //!
-//! A first plan names the facts that cost requests: images to look up, files to send and a test of the tunnels. The
+//! A first plan names the facts that cost requests: images to look up, and files to send. The
 //! caller adds them to the [`Cluster`] and plans again.
 
 mod identity;
@@ -15,16 +15,14 @@ pub(crate) use images::LABEL_IMAGE;
 use crate::cluster::{Cluster, DeployedApp};
 use crate::error::{Refusal, TranslateError};
 use crate::load::Project;
-use crate::translate::{Input, Outcome, translate};
+use crate::translate::{Input, translate};
 use crate::{Build, Resources, Source, Translation};
 use bramble_core::model::{
-    AppId, LABEL_PROJECT, LABEL_WORKING_DIR, LocalPaths, ProjectService, ProjectSpec,
+    AppId, LABEL_LOCAL_PATHS, LABEL_PROJECT, LABEL_WORKING_DIR, LocalPaths, ProjectService,
+    ProjectSpec,
 };
 use serde_json::Value;
 use std::collections::BTreeSet;
-
-/// Marks the apps of a project whose local paths are bound. Other projects copy them.
-const LABEL_LOCAL_PATHS: &str = "bramble.local-paths";
 
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
@@ -66,7 +64,6 @@ pub struct Plan {
     pub notes: Vec<String>,
     /// Data may be lost, or a port is more open than requested.
     pub warnings: Vec<String>,
-    pub awaits_tunnel_test: bool,
     always_pulled: Vec<String>,
     accepted_writers: BTreeSet<AppId>,
 }
@@ -74,27 +71,11 @@ pub struct Plan {
 /// # Errors
 /// The input is invalid, cannot work on this cluster, or would put data at risk.
 pub fn plan(request: Request<'_>, cluster: &Cluster) -> Result<Plan, TranslateError> {
-    let outcome = translate(request.input, cluster)?;
-    let awaits_tunnel_test =
-        matches!(outcome, Outcome::Migration(_)) && cluster.tunnel_test.is_none();
-    let Translation { apps, mut notes, warnings, always_pulled, builds, resources } = match outcome
-    {
-        Outcome::Ready(translation) => translation,
-        Outcome::Migration(migration) => {
-            migration.decide(cluster.tunnel_test.as_deref().unwrap_or_default())?
-        }
-    };
+    let Translation { apps, mut notes, warnings, always_pulled, builds, resources } =
+        translate(request.input, cluster)?;
     notes.retain(|note| !warnings.contains(note));
-    let mut plan = Plan {
-        apps,
-        resources,
-        builds,
-        notes,
-        warnings,
-        awaits_tunnel_test,
-        always_pulled,
-        ..Plan::default()
-    };
+    let mut plan =
+        Plan { apps, resources, builds, notes, warnings, always_pulled, ..Plan::default() };
     if let (Input::Compose { project, .. }, Some(identity)) = (request.input, request.identity) {
         plan.describe(project, identity, request.options, cluster);
         plan.check_keys(project, request.options, cluster)?;
@@ -185,10 +166,10 @@ impl Plan {
 
     /// Refuses what only a host with the project's directory can provide.
     fn check_stored_files(&self, cluster: &Cluster) -> Result<(), Refusal> {
-        let Some(storage) = cluster.storage.as_ref().filter(|storage| storage.stored.is_some())
-        else {
+        let storage = &cluster.storage;
+        if storage.stored.is_none() {
             return Ok(());
-        };
+        }
         let unsent = self
             .resources
             .files

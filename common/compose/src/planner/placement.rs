@@ -52,7 +52,7 @@ pub(super) fn apply(
     let is_as_in_docker =
         matches!(request.input, Input::OneOff(_)) && home == request.options.own_node;
     if cluster.has_several_nodes && !is_as_in_docker {
-        let is_recorded = request.identity.is_some() && cluster.projects.supported;
+        let is_recorded = request.identity.is_some();
         let new_home = home.iter().filter(|_| is_recorded && home != plan.spec.home);
         plan.notes.extend(new_home.map(|home| format!("the project's home node is {home}")));
         plan.notes.extend(newly_pinned.into_iter().map(|(node, ids)| {
@@ -138,10 +138,7 @@ impl<'a> Placer<'a> {
         });
         let candidates = [
             self.plan.spec.home.as_deref(),
-            cluster
-                .storage
-                .as_ref()
-                .and_then(|storage| Some(storage.local.binding.as_ref()?.node.as_str())),
+            cluster.storage.local.binding.as_ref().map(|binding| binding.node.as_str()),
             most_common(
                 deployed()
                     .filter(|app| app.host_uses().next().is_some())
@@ -165,9 +162,7 @@ impl<'a> Placer<'a> {
         let unpinned = self.deployed(app).filter(|old| old.pinned_node().is_none());
         let is_single = app.instances().or(unpinned.and_then(DeployedApp::instances)) <= Some(1);
         let uses_host = match self.request.identity {
-            Some(_) => {
-                self.cluster.projects.supported && !host_uses(app, &self.plan.apps).is_empty()
-            }
+            Some(_) => !host_uses(app, &self.plan.apps).is_empty(),
             None => app.host_paths().next().is_some(),
         };
         // A member of a network namespace follows its owner.

@@ -56,12 +56,7 @@ impl Plan {
 impl PlannedVolume {
     /// Returns the body that creates the volume, or that changes it if it exists. Returns `None` if mounting it
     /// is enough.
-    pub fn request(
-        &self,
-        name: &str,
-        identity: Option<&Identity>,
-        cluster: &Cluster,
-    ) -> Option<VolumeSettings> {
+    pub fn request(&self, name: &str, identity: Option<&Identity>) -> Option<VolumeSettings> {
         let get = |key: &str| self.settings.get(key).cloned();
         let mut settings = VolumeSettings {
             size: get("size"),
@@ -79,8 +74,7 @@ impl PlannedVolume {
                 .labels
                 .extend(identity.map(|identity| (LABEL_PROJECT.into(), identity.label.clone())));
             // The label says that a missing list of sent files is empty, which is not so for adopted data.
-            let local_path =
-                self.local_path.clone().filter(|_| self.from.is_none() && cluster.is_current);
+            let local_path = self.local_path.clone().filter(|_| self.from.is_none());
             settings.labels.extend(local_path.map(|path| (VOLUME_LABEL_LOCAL_PATH.into(), path)));
         }
         (!self.settings.is_empty()

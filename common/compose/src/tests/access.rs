@@ -1,11 +1,12 @@
 //! Tests of the Docker socket, and of restrictions that must not be dropped.
 
 use super::*;
+use bramble_core::model::InheritedDefaults;
 
 const MONITOR: &str = "services: {a: {image: x, volumes: ['/var/run/docker.sock:/tmp/d.sock']}}";
 
 fn current(apps: Vec<Value>) -> Cluster {
-    Cluster { is_current: true, storage: Some(<_>::default()), apps, ..cluster() }
+    Cluster { apps, ..cluster() }
 }
 
 fn has_socket(translation: &Translation) -> bool {
@@ -24,14 +25,18 @@ fn a_new_service_gets_the_socket_and_says_so_once() {
 
 #[test]
 fn a_service_of_an_earlier_release_gets_the_socket_only_with_the_label() {
-    let mut deployed = planned(file(MONITOR, "p"), &cluster()).unwrap();
+    let mut cluster =
+        current(planned(file("services: {a: {image: x}}", "p"), &cluster()).unwrap().apps);
+    let inherited = InheritedDefaults { without_docker_socket: true, ..<_>::default() };
+    cluster.projects.inherited.insert("/p/a".into(), inherited);
     for _ in 0..3 {
-        deployed = planned(file(MONITOR, "p"), &current(deployed.apps)).unwrap();
+        let deployed = planned(file(MONITOR, "p"), &cluster).unwrap();
         assert!(!has_socket(&deployed));
         noted(&deployed, &["BRAMBLE_DOCKER_SOCKET=true"]);
+        cluster.apps = deployed.apps;
     }
     let opted_in = MONITOR.replace("image: x", "image: x, labels: [BRAMBLE_DOCKER_SOCKET=true]");
-    assert!(has_socket(&planned(file(&opted_in, "p"), &current(deployed.apps)).unwrap()));
+    assert!(has_socket(&planned(file(&opted_in, "p"), &cluster).unwrap()));
 }
 
 #[test]

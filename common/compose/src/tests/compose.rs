@@ -36,20 +36,14 @@ fn a_whole_file_becomes_a_group() {
          \x20   environment: {MYSQL_HOST: db}\n\
          volumes: {db: }\n",
     );
-    let cluster = json!({ "BRAMBLE_SERVICE": "cluster" });
-    let mappings = json!([{ "containerPort": 3306, "servicePort": 3306, "labels": cluster }]);
     let db = json!({
-        "args": ["--a=b", "c d"],
-        "env": { "MYSQL_DATABASE": "nextcloud" },
-        "container": { "portMappings": mappings, "volumes": [persistent_volume_json("/var/lib/mysql")] },
+        "args": ["--a=b", "c d"], "env": { "MYSQL_DATABASE": "nextcloud" }, "labels": { "BRAMBLE_READY_WHEN": "started" },
     });
-    let web = with(published(&[(80, 8081)]), parameters(&[("add-host", "db:host-gateway")]));
-    let web = with(web, json!({ "env": { "MYSQL_HOST": "db" }, "dependencies": ["/shop/db"] }));
-    let apps = [app("/shop/db", "mariadb:lts", db), app("/shop/app", "nextcloud:2", web)];
-    assert_eq!(translation.apps, apps);
-    assert_eq!(translation.notes.len(), 2, "{:?}", translation.notes);
-    noted(&translation, &["3306 of db", "host port that other hosts can reach"]);
-    noted(&translation, &["db:3306", "Service ports are unique"]);
+    let db = service("db", "mariadb:lts", with(named_volume("shop_db", "/var/lib/mysql"), db));
+    let web = json!({ "env": { "MYSQL_HOST": "db" }, "dependencies": ["/shop/db"], "labels": { "BRAMBLE_RESTART": null } });
+    let web = with(service("app", "nextcloud:2", published(&[(80, 8081)])), web);
+    assert_eq!(translation.apps, [db, web]);
+    assert_eq!(translation.notes, [""; 0]);
 }
 
 #[test]
@@ -78,14 +72,15 @@ fn every_supported_key_is_translated() {
         ),
         (
             "ports: ['81:80']\ndeploy: {replicas: 3}",
-            json!({ "instances": 3, "container": { "portMappings":
-                [{ "containerPort": 80, "servicePort": 81 }] } }),
+            json!({ "instances": 3, "upgradeStrategy": null, "container": { "portMappings":
+                [{ "containerPort": 80, "servicePort": 81, "labels": { "BRAMBLE_SERVICE": "network" } }] } }),
         ),
         (
             "volumes:\n  - {type: bind, source: /srv, target: /a, read_only: true}\n  \
              - {type: volume, source: v, target: /b}\n  - /c",
-            json!({ "container": { "volumes": [
-                { "containerPath": "/a", "hostPath": "/srv", "mode": "RO" }, persistent_volume_json("/b"), persistent_volume_json("/c"),
+            json!({ "upgradeStrategy": null, "container": { "volumes": [
+                { "containerPath": "/a", "hostPath": "/srv", "mode": "RO" },
+                named_volume("shop_v", "/b")["container"]["volumes"][0], persistent_volume_json("/c"),
             ] } }),
         ),
         (
@@ -103,17 +98,18 @@ fn every_supported_key_is_translated() {
                 "timeoutSeconds": 10,
                 "maxConsecutiveFailures": 5,
                 "gracePeriodSeconds": 600,
+                "delaySeconds": 5,
             }] }),
         ),
-        ("healthcheck: {test: [CMD, a], disable: true}", json!({})),
-        ("healthcheck: {test: [NONE]}", json!({})),
+        ("healthcheck: {test: [CMD, a], disable: true}", parameters(&[("no-healthcheck", "true")])),
+        ("healthcheck: {test: [NONE]}", parameters(&[("no-healthcheck", "true")])),
         (
             "deploy:\n  resources:\n    limits: {cpus: '0.5', memory: 1G}\n    \
              reservations: {cpus: 0.25, memory: 512M}",
             json!({ "cpus": 0.25, "mem": 512, "resourceLimits": { "cpus": 0.5, "mem": 1024 } }),
         ),
         ("mem_limit: 4g\ncpus: 2", json!({ "resourceLimits": { "cpus": 2.0, "mem": 4096 } })),
-        ("mem_limit: 64m\ncpus: 0.1", json!({ "mem": 64, "resourceLimits": null })),
+        ("mem_limit: 64m\ncpus: 0.1", json!({ "resourceLimits": { "cpus": 0.1, "mem": 64 } })),
         (
             "deploy:\n  placement:\n    max_replicas_per_node: 2\n    constraints: [node.hostname \
              == pi.1, node.labels.disk!=sd, node.platform.os==linux]",
@@ -123,12 +119,12 @@ fn every_supported_key_is_translated() {
         (
             "x-bramble: {instances: $TAG, backoffSeconds: 5, resourceLimits: {cpus: null}, \
              labels: {BRAMBLE_CANARY: 1}, constraints: [[rack, MAX_PER, 1]]}",
-            json!({ "instances": 2, "backoffSeconds": 5, "resourceLimits": { "cpus": null },
+            json!({ "instances": 2, "upgradeStrategy": null, "backoffSeconds": 5, "resourceLimits": { "cpus": null },
                 "labels": { "BRAMBLE_CANARY": "1" }, "constraints": [["rack", "MAX_PER", "1"]] }),
         ),
         (
             "scale: 2\nstop_grace_period: 1m",
-            json!({ "instances": 2, "taskKillGracePeriodSeconds": 60 }),
+            json!({ "instances": 2, "upgradeStrategy": null, "taskKillGracePeriodSeconds": 60 }),
         ),
         (
             "user: 1000\nworking_dir: /a\nhostname: h\nstop_signal: SIGINT\ninit: yes\n\
@@ -157,10 +153,10 @@ fn every_supported_key_is_translated() {
         ),
         (
             "pull_policy: always\ntty: true\nstdin_open: true\nlogging: {driver: local}\nx-a: [1]",
-            json!({ "tty": true, "container": { "docker": { "forcePullImage": true } } }),
+            with(parameters(&[("interactive", "true")]), json!({ "tty": true })),
         ),
     ] {
-        assert_eq!(one(keys).0, app("/shop/a", "x", want), "{keys}");
+        assert_eq!(one(keys).0, service("a", "x", want), "{keys}");
     }
 }
 
@@ -173,7 +169,7 @@ fn secrets_and_files_come_from_the_cluster() {
          secrets: {pw: {file: ./pw.txt}, key: {external: true}}\nconfigs: {conf: {content: x}}\n",
     );
     let actual = &translation.apps[0];
-    assert_eq!(actual["env"], json!({ "POSTGRES_PASSWORD": { "secret": "pw" } }));
+    assert_eq!(actual["env"], json!({ "POSTGRES_PASSWORD_FILE": "/run/secrets/pw" }));
     let sources = ["conf", "init.sql", "key", "pw"];
     let sources =
         sources.map(|name| (name.to_string(), json!({ "source": format!("shop/{name}") })));
@@ -190,7 +186,6 @@ fn secrets_and_files_come_from_the_cluster() {
         &["secret create shop/pw ./pw.txt", "secret create shop/init.sql ./init.sql"],
     );
     noted(&translation, &["secret create shop/conf` with the content of conf"]);
-    noted(&translation, &["POSTGRES_PASSWORD_FILE of db", "POSTGRES_PASSWORD"]);
 }
 
 #[test]
@@ -202,17 +197,13 @@ fn differences_from_docker_are_noted_with_their_location() {
             "extends: {file: b.yaml, service: b}",
             vec!["services.a.extends", "only `bramble deploy`"],
         ),
-        ("networks: [front]\nenvironment: [NO]", vec!["NO", "not set"]),
-        ("restart: 'no'", vec!["services.a.restart no", "restarts a container"]),
+        ("environment: [A=$NO]", vec!["NO", "not set"]),
         ("colour: red", vec!["services.a.colour", "unknown Compose key"]),
         ("gpus: all", vec!["services.a.gpus", "/dev/dri"]),
         ("logging: {driver: syslog}", vec!["services.a.logging: ignored"]),
         ("healthcheck: {start_interval: 1s}", vec!["services.a.healthcheck.start_interval"]),
         ("deploy: {replica: 2}", vec!["services.a.deploy.replica", "unknown Compose key"]),
-        ("volumes: ['vol:/a:ro']", vec!["vol:ro", "ignored"]),
-        ("volumes: ['v:/a']\nscale: 2", vec!["v of the replicas of a", "its own volume"]),
         ("pid: host", vec!["services.a.pid"]),
-        ("deploy: {mode: global}", vec!["deploy.mode", "`bramble scale`"]),
         (
             "deploy: {placement: {constraints: [node.role==manager]}}",
             vec!["placement.constraints node.role==manager", "ignored"],
@@ -220,7 +211,6 @@ fn differences_from_docker_are_noted_with_their_location() {
         ("command: a && b", vec!["services.a.command", "sh"]),
         ("volumes: [./data:/data]", vec!["./data of a", "hostPath"]),
         ("volumes: [./a.log:/a.log]", vec!["./a.log", "ignored"]),
-        ("healthcheck: {test: x}", vec!["health check of a"]),
     ] {
         noted(&one(keys).1, &fragments);
     }
@@ -254,12 +244,7 @@ fn a_route_is_published_with_its_restrictions_or_not_at_all() {
             &[middleware_label, "http.middlewares.guard.basicauth.usersfile=/users"],
             "secure.middlewares",
         ),
-        (
-            &[middleware_label, "http.middlewares.guard.forwardauth.address=http://sso"],
-            "all nodes are upgraded",
-        ),
         (&["http.routers.a.tls.options=mtls@file"], "tls.options"),
-        (&["http.routers.0.rule=Host(`a.com`) && ClientIP(`10.0.0.1`)"], "0.rule"),
     ] {
         let (actual, translation) = translate(labels);
         assert!(actual["labels"]["HAPROXY_0_VHOST"].is_null(), "{labels:?}: {actual}");
@@ -278,7 +263,7 @@ fn web_apps_keep_their_host_names() {
     assert_eq!(actual["container"]["portMappings"][0]["containerPort"], 3000);
     noted(&translation, &["a.com,b.com", "Traefik"]);
     let (actual, _) = one("environment: {VIRTUAL_HOST: c.com, VIRTUAL_PORT: 81}\nports: [80, 81]");
-    assert_eq!(actual["labels"]["HAPROXY_1_VHOST"], "c.com");
+    assert_eq!(actual["labels"]["HAPROXY_2_VHOST"], "c.com");
 }
 
 #[test]
@@ -289,20 +274,12 @@ fn lifecycle_hooks_produce_a_note() {
 }
 
 #[test]
-fn one_off_services_are_referred_to_jobs() {
-    let (_, translation) = one("restart: \"no\"");
-    noted(&translation, &["services.a.restart", "a job", "`bramble run`"]);
-}
-
-#[test]
-fn a_deployed_app_keeps_its_reservation_and_its_instances() {
+fn a_deployed_app_keeps_its_instances() {
     let volumes = json!([persistent_volume_json("/d")]);
     let deployed = json!({ "id": "/shop/a", "mem": 1024, "cpus": 0.1, "instances": 2,
         "container": { "volumes": volumes } });
     let cluster = Cluster { apps: vec![deployed], ..cluster() };
     let text = "services: {a: {image: x, mem_limit: 2g, volumes: [d:/d]}}";
     let translation = planned(file(text, "shop"), &cluster).unwrap();
-    let app = &translation.apps[0];
-    assert_eq!((&app["mem"], &app["resourceLimits"]["mem"]), (&json!(1024), &json!(2048.0)));
     noted(&translation, &["/shop/a keeps its 2 instances"]);
 }

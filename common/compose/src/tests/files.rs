@@ -24,11 +24,7 @@ fn all_format_versions_are_read() {
     }
     let linked = translate("web: {image: x, links: ['db:sql']}\ndb: {image: postgres}").unwrap();
     assert_eq!(linked.apps[0]["dependencies"], json!(["/shop/db"]));
-    let names = parameters(&[("add-host", "db:host-gateway"), ("add-host", "sql:host-gateway")]);
-    assert_eq!(
-        linked.apps[0]["container"]["docker"]["parameters"],
-        names["container"]["docker"]["parameters"]
-    );
+    assert_eq!(linked.apps[1]["networks"][0]["labels"]["BRAMBLE_ALIASES"], "sql");
     let lookup_env = |name: &str| (name == "COMPOSE_PROFILES").then(|| "debug,x".to_string());
     let text = "name: my_shop\nservices: {a: {image: x, profiles: [debug]}}";
     assert_eq!(compose(text, "", &lookup_env).unwrap().apps[0]["id"], "/my-shop/a");
@@ -51,17 +47,6 @@ fn anchors_merges_and_extends_share_keys() {
     assert_eq!(done.apps[2]["env"], json!({ "A": "1", "B": "3", "C": "4" }));
     assert_eq!(done.apps[3]["args"], json!(["w"]));
     assert_eq!(done.notes, Vec::<String>::new());
-}
-
-#[test]
-fn port_and_volume_conflicts_are_noted() {
-    let text = "services:\n  a: {image: x, expose: [80]}\n  b: {image: x, expose: [80]}\n";
-    let done = translate(text).unwrap();
-    assert_eq!(done.apps[0]["container"]["portMappings"][0]["servicePort"], 80);
-    assert_eq!(done.apps[1]["container"]["portMappings"][0].get("servicePort"), None);
-    noted(&done, &["b:80 is not reachable", "b-shop.marathon.mesos"]);
-    let shared = "services: {a: {image: x, volumes: [v:/a]}, b: {image: x, volumes: [v:/b]}}";
-    noted(&translate(shared).unwrap(), &["v of a and b", "own"]);
 }
 
 #[test]
@@ -134,4 +119,21 @@ fn the_size_of_a_file_is_limited() {
         "copies",
         "too large after resolving",
     );
+}
+
+#[test]
+fn special_spaces_stay_in_values_and_are_errors_in_syntax() {
+    let text = "services:\n  a:\n    image: x\n    environment:\n      NAME: 山田\u{3000}太郎\n      \
+                TEXT: |\n        Note:\u{a0}oui\u{202f}!\n";
+    let expected = json!({ "NAME": "山田\u{3000}太郎", "TEXT": "Note:\u{a0}oui\u{202f}!\n" });
+    assert_eq!(translate(text).unwrap().apps[0]["env"], expected);
+    for (rest, line) in [
+        ("\u{a0}\u{a0}  image: x", 3),
+        ("    image:\u{a0}x", 3),
+        ("    image: x\n    user:\u{a0}d", 4),
+        ("    image: x\n    ports:\n      -\u{a0}80:80", 5),
+    ] {
+        let text = format!("services:\n  a:\n{rest}\n");
+        refused(translate(&text), &text, &format!("line {line}: replace the special space"));
+    }
 }

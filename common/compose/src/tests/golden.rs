@@ -21,7 +21,7 @@ fn translations_are_unchanged() {
             local: LocalFiles { paths: Some(paths.clone().into()), binding, ..<_>::default() },
             ..<_>::default()
         };
-        let cluster = Cluster { storage: Some(storage), is_current: true, ..cluster() };
+        let cluster = Cluster { storage, ..cluster() };
         let apps = planned(file(FILE, "my_shop"), &cluster).unwrap().apps;
         let lines = String::from_iter(apps.iter().map(|app| format!("{app}\n")));
         bramble_golden::check_generated(

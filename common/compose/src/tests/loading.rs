@@ -5,12 +5,12 @@ use super::*;
 
 /// Translates the first file. The others are available under their paths.
 fn with_files(files: &[(&str, &str)]) -> Result<Translation, TranslateError> {
-    with_storage(files, None)
+    with_storage(files, <_>::default())
 }
 
 pub(super) fn with_storage(
     files: &[(&str, &str)],
-    storage: Option<crate::Storage>,
+    storage: crate::Storage,
 ) -> Result<Translation, TranslateError> {
     let read = |path: &str| {
         let found = files.iter().find(|(name, _)| *name == path.trim_start_matches("./"));
@@ -20,7 +20,7 @@ pub(super) fn with_storage(
     let networks = [("outer".to_string(), false)].into();
     planned(
         Input::Compose { project: &project, name: "" },
-        &Cluster { networks, is_current: storage.is_some(), storage, ..cluster() },
+        &Cluster { networks, storage, ..cluster() },
     )
 }
 
@@ -80,5 +80,7 @@ fn an_override_replaces_the_lists_and_values_of_x_bramble() {
     let files = [("base", &*base), ("override", &overrides), ("empty", "# nothing")];
     let project = Project::load(Sources::of(&files)).unwrap();
     let expected = json!({ "args": ["two"], "labels": { "A": "1", "C": "2" } });
-    assert_eq!(crate::services(&project, "shop").unwrap(), [app("/shop/a", "x", expected)]);
+    let translation =
+        planned(Input::Compose { project: &project, name: "shop" }, &cluster()).unwrap();
+    assert_eq!(translation.apps, [service("a", "x", expected)]);
 }

@@ -35,8 +35,7 @@ fn unpublished_services_have_no_ports_and_need_no_notes() {
         "services:\n  replica: {image: redis, command: '--replicaof primary 6379'}\n  \
          primary: {image: redis}\n  api: {image: x, expose: [8080], environment: [A=primary:6379]}",
     );
-    let network = json!({ "networks": [{ "mode": "container", "name": "shop_default" }] });
-    assert_eq!(translation.apps[1], app("/shop/primary", "redis", network));
+    assert_eq!(translation.apps[1], service("primary", "redis", json!({})));
     for app in &translation.apps {
         assert_eq!(app["container"]["portMappings"], json!([]));
         assert!(app["container"]["docker"]["parameters"].is_null());
@@ -78,7 +77,7 @@ fn networks_and_aliases_are_named_as_in_docker() {
 #[test]
 fn network_modes_keep_their_meaning() {
     let translation = on(
-        &Cluster { networks: [("lan".to_string(), false)].into(), is_current: true, ..cluster() },
+        &Cluster { networks: [("lan".to_string(), false)].into(), ..cluster() },
         "services:\n  a: {image: x, network_mode: host, environment: [DB=b:5432]}\n  \
          b: {image: x, network_mode: bridge}\n  c: {image: x, network_mode: none, ports: [81]}\n  \
          d: {image: x, network_mode: 'service:b'}\n  \
@@ -128,7 +127,6 @@ fn only_published_ports_are_open() {
     ] {
         assert_eq!(*mappings(&service(keys)), want, "{keys}");
     }
-    noted(&service("ports: ['127.0.0.1:81:80']"), &["port 81 of a", "only to its own processes"]);
 }
 
 #[test]
@@ -155,9 +153,9 @@ fn files_that_cannot_work_are_refused() {
         ("networks: [default], network_mode: host", "", "cannot be combined"),
         ("links: ['b:c']", "  b: {image: x}\n  c: {image: x}", "c already resolves to c"),
         ("external_links: [db]", "", "db is not in this input"),
-        ("ports: ['8080:80']", "", "as in 8081:80"),
+        ("ports: ['8080:80']", "", "bramble settings api-port=8880"),
         ("ports: ['127.0.0.1:8080:80']", "", "bramble's API"),
-        ("ports: ['8080:8080'], network_mode: host", "", "listen on another port"),
+        ("ports: ['8080:8080'], network_mode: host", "", "api-port=8880"),
     ] {
         let text = format!("services:\n  a: {{image: x, {keys}}}\n{rest}");
         refused(planned(file(&text, "shop"), &cluster()), &text, want);
@@ -177,9 +175,6 @@ fn conflicts_with_other_projects_are_noted() {
     let running = Cluster { apps: apps.clone(), ..cluster() };
     refused(planned(file(text, "shop"), &running), text, "port 81 is in use by /blog/db");
     apps[0]["instances"] = 0.into();
-    let translation = on(&Cluster { apps: apps.clone(), ..cluster() }, text);
-    noted(&translation, &["service port 81", "/blog/db", "only to the older app"]);
-    apps[0]["labels"]["BRAMBLE_LIFECYCLE"] = "docker".into();
     let translation = on(&Cluster { apps, ..cluster() }, text);
     noted(&translation, &["service port 81", "/blog/db, which is stopped"]);
     noted(&translation, &["common", "both /shop/db and /blog/db"]);
@@ -237,7 +232,6 @@ fn each_traefik_router_becomes_a_route_or_a_note() {
         "1_VHOST=a.com 2_ACL=10.0.0.0/8 2_VHOST=admin.com 3_VHOST=c.com"
     );
     assert_eq!(mappings(&translation)[2], json!({ "containerPort": 90 }));
-    noted(&compose(&separate, "shop", &|_| None).unwrap(), &["admin.com is not published"]);
 
     let overlapping = translated(&text(&[
         "routers.a.rule=Host(`*.a.com`)",
@@ -253,7 +247,7 @@ fn each_traefik_router_becomes_a_route_or_a_note() {
 
 #[test]
 fn a_bound_port_is_served_at_its_addresses_or_rejected() {
-    let current = Cluster { is_current: true, ..cluster() };
+    let current = cluster();
     let service = |ports: &str| format!("services: {{a: {{image: x, ports: [{ports}]}}}}");
     let labels = json!({"BRAMBLE_SERVICE": "cluster", "BRAMBLE_BIND": "100.64.0.7,127.0.0.1"});
     assert_eq!(
@@ -261,12 +255,11 @@ fn a_bound_port_is_served_at_its_addresses_or_rejected() {
         &json!([{"containerPort": 80, "servicePort": 81, "labels": labels}])
     );
     assert!(planned(file(&service("'[fd00::7]:81:80'"), "shop"), &current).is_err());
-    assert!(planned(file(&service("'100.64.0.7:81:80'"), "shop"), &cluster()).is_err());
 }
 
 #[test]
 fn a_web_port_on_several_nodes_gets_one_warning() {
-    let mut cluster = Cluster { is_current: true, has_several_nodes: true, ..cluster() };
+    let mut cluster = Cluster { has_several_nodes: true, ..cluster() };
     let text = "services: {a: {image: x, ports: ['443:443']}}";
     let first = on(&cluster, text);
     assert!(first.warnings[0].contains("private address"), "{:?}", first.warnings);

@@ -2,22 +2,15 @@
 
 use super::*;
 use crate::cluster::NodeFacts;
-use crate::{ExistingVolume, Identity, Options, Plan, Request, Storage, plan};
-use bramble_protocol::native::{ProjectView, Projects, ResolvedImage};
+use crate::{ExistingVolume, Identity, Options, Plan, Request, plan};
+use bramble_protocol::native::{ProjectView, ResolvedImage};
 
 const DATABASE: &str = "services: {db: {image: a, volumes: ['data:/d']}}\nvolumes: {data: {}}";
 
 fn three_nodes() -> Cluster {
     let node =
         |name: &str| NodeFacts { name: name.into(), is_available: true, allows_host_paths: true };
-    Cluster {
-        nodes: ["n1", "n2", "n3"].map(node).into(),
-        has_several_nodes: true,
-        is_current: true,
-        storage: Some(Storage::default()),
-        projects: Projects { supported: true, ..<_>::default() },
-        ..cluster()
-    }
+    Cluster { nodes: ["n1", "n2", "n3"].map(node).into(), has_several_nodes: true, ..cluster() }
 }
 
 fn plan_on(node: &str, text: &str, cluster: &Cluster) -> Result<Plan, String> {
@@ -43,7 +36,7 @@ fn add_data(cluster: &mut Cluster, node: &str) {
         scope: "/shop".into(),
         ..<_>::default()
     };
-    cluster.storage.as_mut().unwrap().volumes.push(volume);
+    cluster.storage.volumes.push(volume);
 }
 
 #[test]
@@ -96,7 +89,7 @@ fn a_host_path_cannot_separate_a_service_from_its_volume() {
     add_data(&mut cluster, "n3");
     let error = plan_on("n2", &DATABASE.replace("'data:/d'", "'data:/d', '/srv:/srv'"), &cluster)
         .unwrap_err();
-    assert!(error.contains("volume move 'shop_data' n2"), "{error}");
+    assert!(error.contains("volume move shop_data n2"), "{error}");
 }
 
 #[test]

@@ -21,7 +21,10 @@ fn published_lines_become_apps() {
                 "nginx:1",
                 with(
                     published(&[(80, 8081)]),
-                    json!({ "args": ["nginx", "-g", "daemon off;"], "tty": true }),
+                    with(
+                        parameters(&[("interactive", "true")]),
+                        json!({ "args": ["nginx", "-g", "daemon off;"], "tty": true }),
+                    ),
                 ),
             ),
         ),
@@ -36,7 +39,7 @@ fn published_lines_become_apps() {
                     json!({
                         "env": { "A": "b c" },
                         "labels": { "x": "y" },
-                        "container": { "volumes": [persistent_volume_json("/app/data")] },
+                        "container": named_volume("kuma", "/app/data")["container"],
                     }),
                 ),
             ),
@@ -72,7 +75,6 @@ fn published_lines_become_apps() {
                     "mem": 256,
                     "resourceLimits": { "cpus": 0.5, "mem": 512 },
                     "taskKillGracePeriodSeconds": 60,
-                    "container": { "docker": { "forcePullImage": true } },
                 }),
             ),
         ),
@@ -87,12 +89,15 @@ fn published_lines_become_apps() {
                     "intervalSeconds": 5,
                     "timeoutSeconds": 30,
                     "delaySeconds": 5,
+                    "maxConsecutiveFailures": 3,
+                    "gracePeriodSeconds": 0,
                 }] }),
             ),
         ),
     ] {
         assert_eq!(one(line).0, want, "{line}");
     }
+    assert_eq!(one("docker run --pull always x").1.always_pulled, ["x"]);
 }
 
 #[test]
@@ -125,7 +130,7 @@ fn pasted_commands_are_normalized() {
     let want = app("/web", "nginx", with(published(&[(80, 81)]), json!({ "env": { "A": "b c" } })));
     for line in [
         "docker run -d --name web -p 81:80 -e \"A=b c\" nginx",
-        "\u{feff}docker run \\\r\n  -d --name=web \\  \r\n -p 81:80 \\\n -e 'A=b c' \\\n nginx\r\n",
+        "docker run \\\r\n  -d --name=web \\  \r\n -p 81:80 \\\n -e 'A=b c' \\\n nginx\r\n",
         "PS C:\\> docker run -d --name web `\n -p 81:80 `\n -e \"A=b c\" nginx",
         "docker run -d ^\n --name web ^\n -p 81:80 -e \"A=b c\" nginx",
         "docker run –d —name web -p 81:80 -e “A=b c” nginx",
@@ -169,6 +174,8 @@ fn shell_variables_and_local_paths_are_noted() {
         "args": ["$X"],
         "secrets": { "nginx.conf": { "source": "web/nginx.conf" } },
         "container": { "volumes": volumes },
+        "labels": { "BRAMBLE_SECRET_FILES": "/etc/nginx/nginx.conf=0:0:0444" },
+        "upgradeStrategy": null,
     });
     assert_eq!(actual, app("/web", "web", want));
     noted(&translation, &["--user $(id -u)", "ignored"]);
@@ -182,27 +189,22 @@ fn shell_variables_and_local_paths_are_noted() {
 #[test]
 fn differences_from_docker_are_noted() {
     for (line, fragments) in [
-        ("docker run -d -p 127.0.0.1:81:80 x", vec!["81 of x", "only"]),
         ("docker run -d -p 10000-20000:10000-20000/udp x", vec!["10000-20000", "host networking"]),
         (
             "docker run -d -v /var/run/docker.sock:/var/run/docker.sock x",
-            vec!["the Docker socket requires"],
+            vec!["read-only Docker socket"],
         ),
-        ("docker run -d -v /etc/localtime:/etc/localtime:ro x", vec!["TZ"]),
         ("docker run -d -v /srv:/srv x", vec!["/srv of x", "allow-host-volumes"]),
         ("docker run -d --device /dev/ttyUSB0 x", vec!["/dev/ttyUSB0", "allow-host-volumes"]),
         ("docker run -d --cap-add NET_ADMIN x", vec!["NET_ADMIN", "allow-privileged"]),
         ("docker run -dP x", vec!["--publish-all", "--publish"]),
         ("docker run -d --gpus all x", vec!["--gpus all", "/dev/dri"]),
         ("docker run -d --env-file .env x", vec!["--env-file .env", "env"]),
-        ("docker run -d --network my x", vec!["network my"]),
         ("docker run -d --sysctl vm.max_map_count=1 x", vec!["vm.max_map_count", "sysctl -w"]),
-        ("docker run -d --restart no x", vec!["--restart no", "restarts a container"]),
-        ("docker run --rm x", vec!["--rm", "restarts a container"]),
+        ("docker run --rm x", vec!["--rm", "not removed"]),
         ("docker run -it x", vec!["--interactive", "exec -t /x"]),
         ("docker run -d --link pg:db x", vec!["--link pg", "db"]),
         ("docker run -d postgres", vec!["postgres.marathon.mesos:5432"]),
-        ("docker run -d postgres", vec!["postgres", "data is lost"]),
     ] {
         noted(&one(line).1, &fragments);
     }
@@ -218,13 +220,10 @@ fn containers_in_one_input_reach_each_other() {
                 docker run --name db --network wp -v db:/var/lib/mysql -d mysql\n\
                 docker run -p 81:80 --network wp --link db:mysql -e DB_HOST=db -d wordpress";
     let translation = run_line(text).unwrap();
-    let cluster = json!({ "BRAMBLE_SERVICE": "cluster" });
-    let mappings = json!([{ "containerPort": 3306, "servicePort": 3306, "labels": cluster }]);
-    let db = json!({ "container": { "portMappings": mappings, "volumes": [persistent_volume_json("/var/lib/mysql")] } });
-    let names = parameters(&[("add-host", "db:host-gateway"), ("add-host", "mysql:host-gateway")]);
-    let web = with(with(published(&[(80, 81)]), names), json!({ "env": { "DB_HOST": "db" } }));
-    assert_eq!(translation.apps, [app("/db", "mysql", db), app("/wordpress", "wordpress", web)]);
-    noted(&translation, &["db:3306", "service port"]);
+    let networks = translation.apps.iter().map(|app| app["networks"].clone());
+    let aliased =
+        json!([{ "mode": "container", "name": "wp", "labels": { "BRAMBLE_ALIASES": "mysql" } }]);
+    assert_eq!(Vec::from_iter(networks), [aliased, json!([{ "mode": "container", "name": "wp" }])]);
     let duplicates = run_line(&format!(
         "docker run x; docker run x; docker run --name {0} y; docker run --name {0} y",
         "n".repeat(99)
@@ -238,8 +237,8 @@ fn containers_in_one_input_reach_each_other() {
 fn split_arguments_are_not_expanded_again() {
     let args = ["--name", "a", "-e", "A=$B `c`", "x", "-p", "1"].map(str::to_string);
     let want = app("/a", "x", json!({ "env": { "A": "$B `c`" }, "args": ["-p", "1"] }));
-    assert_eq!(without_networks(Input::RunArgs(&args)).unwrap().apps, [want]);
-    refused(without_networks(Input::RunArgs(&[])), "nothing", "has no image");
+    assert_eq!(planned(Input::RunArgs(&args), &cluster()).unwrap().apps, [want]);
+    refused(planned(Input::RunArgs(&[]), &cluster()), "nothing", "has no image");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::{ExistingVolume, Storage};
 
 fn translate(text: &str, storage: Storage) -> Translation {
     let project = Project::load(Sources::of(&[("", text)])).expect("a valid file");
-    let cluster = Cluster { storage: Some(storage), ..cluster() };
+    let cluster = Cluster { storage, ..cluster() };
     planned(Input::Compose { project: &project, name: "shop" }, &cluster).expect("a translation")
 }
 
@@ -109,7 +109,7 @@ fn smb_shares_are_read_as_docker_reads_them() {
     }
     let text = file("//nas/share", "credentials=/root/.smb");
     let project = Project::load(Sources::of(&[("", &text)])).unwrap();
-    let cluster = Cluster { storage: Some(with_directories(&[])), ..cluster() };
+    let cluster = Cluster { storage: with_directories(&[]), ..cluster() };
     let error =
         planned(Input::Compose { project: &project, name: "shop" }, &cluster).err().unwrap();
     assert!(error.to_string().contains("username=USER"), "{error}");

@@ -40,7 +40,7 @@ fn every_implemented_key_changes_the_translation() {
             local: LocalFiles { paths: Some(paths.into()), ..<_>::default() },
             ..Storage::default()
         };
-        [None, Some(storage)].map(|storage| with_storage(&files, storage))
+        [Storage::default(), storage].map(|storage| with_storage(&files, storage))
     };
     let mut effective = BTreeSet::new();
     for sample in serde_json::from_str::<Vec<Value>>(SAMPLES).unwrap() {

@@ -2,12 +2,16 @@
 
 use super::{Alert, AlertKind, AlertSubject};
 use crate::model::{DataItem, HostDirectory, Offer, State, Time};
+use crate::remedy::{Operation, Remedy};
 
 pub(super) fn alert(state: &State, now: Time) -> Option<Alert> {
     let backups = state.backups.as_ref()?;
     if let Some(damage) = &backups.verification.damage {
-        let remedy = "repair it as `restic check --read-data` advises, or use a new repository. Then run `bramble backup run` \
-                      and `bramble backup verify`";
+        let remedy = Remedy::outside(
+            "repair it as `restic check --read-data` advises, or use a new repository",
+        )
+        .and_run("then", Operation::RunBackup)
+        .and_run("and", Operation::VerifyBackups);
         return Some(AlertSubject::Cluster.alert(
             AlertKind::BackupFailed,
             format!("the backup repository is damaged: {damage}"),
@@ -16,16 +20,18 @@ pub(super) fn alert(state: &State, now: Time) -> Option<Alert> {
     }
     if let Some(failure) = &backups.last_failure {
         let what = format!("the last backup failed: {}", failure.message);
-        let remedy = "fix the cause, and run `bramble backup run`";
+        let remedy = Remedy::run("fix the cause, and try again", Operation::RunBackup);
         return Some(AlertSubject::Cluster.alert(AlertKind::BackupFailed, what, remedy));
     }
     backups.settings.schedule.next_after(backups.due()?).filter(|second| *second <= now)?;
     let (what, remedy) = if backups.settings.paused {
-        ("backups are paused", "run `bramble backup resume`, or `bramble backup unschedule`")
+        let remedy = Remedy::run("resume them", Operation::ResumeBackups)
+            .and_run("or end them", Operation::UnscheduleBackups);
+        ("backups are paused", remedy)
     } else {
         (
             "a backup has not finished by the time of the next one",
-            "`bramble backup status` shows its progress",
+            Remedy::run("see its progress", Operation::BackupStatus),
         )
     };
     Some(AlertSubject::Cluster.alert(AlertKind::BackupOverdue, what, remedy))
@@ -45,17 +51,16 @@ pub(super) fn awaited_paths(state: &State, offers: &[Offer]) -> impl Iterator<It
 
 /// Advises removing a new node that has the name of the node with the path. The latter must be
 /// connected: after `reset-identity`, it counts as reachable for a while, but the new node has its disk.
-fn namesake_remedy(state: &State, offers: &[Offer], path: &HostDirectory) -> Option<String> {
+fn namesake_remedy(state: &State, offers: &[Offer], path: &HostDirectory) -> Option<Remedy> {
     let holder = state.item_record(&DataItem::Path(path.clone())).intact_on?;
     offers.iter().find(|offer| offer.agent_id == holder)?;
     let new = state.agents_awaiting(path).next()?;
-    Some(format!(
-        "two nodes have that name, and the older one has the data. Remove the other with `bramble node rm {new}`"
-    ))
+    let purpose = "two nodes have that name, and the older one has the data. Remove the other";
+    Some(Remedy::run(purpose, Operation::remove_node(new)))
 }
 
-pub(super) fn restore_remedy(state: &State, item: &DataItem) -> String {
-    let (record, flag) = (state.item_record(item), item.flag());
+pub(super) fn restore_remedy(state: &State, item: &DataItem) -> Remedy {
+    let record = state.item_record(item);
     let is_pinned_to = |node: &&str| {
         let volume = state.volume_named(&item.to_string()).map(|(id, _)| id);
         state.volume_group(volume).1.iter().any(|user| user.app.pinned_node() == Some(node))
@@ -63,21 +68,24 @@ pub(super) fn restore_remedy(state: &State, item: &DataItem) -> String {
     let needed =
         item.path().map(|path| path.node.as_str()).or(record.former_node().filter(is_pinned_to));
     if let Some(node) = needed.filter(|node| state.agent_named(node).is_none()) {
-        return format!("join a node, and run `bramble node replace {node} NEW`");
+        return Remedy::run("join a node, and let it take over", Operation::replace_node(node));
     }
-    let source = match record.directory {
-        Some((at, directory)) if Some(at) > record.scheduled => format!(" '{directory}'"),
-        None if state.backups.is_none() => " DIRECTORY".into(),
-        _ => String::new(),
+    let from = |directory| Operation::RestoreItem { item: item.clone(), directory };
+    let restore = match record.directory {
+        Some((at, directory)) if Some(at) > record.scheduled => from(Some(directory.to_string())),
+        None if state.backups.is_none() => {
+            Operation::RestoreItemFromDirectory { item: item.clone() }
+        }
+        _ => from(None),
     };
-    let (restore, skip) = (
-        format!("`bramble restore {flag}{source}`"),
-        format!("`bramble restore {flag} --skip-data`"),
-    );
+    let skip = Operation::SkipData { item: item.clone() };
     match item {
-        DataItem::Volume(_) => format!("run {restore}. To start without that data, run {skip}"),
-        DataItem::Path(_) => format!(
-            "if its files are lost, run {restore}. To keep the path as it is now, as after `bramble reset-identity`, run {skip}"
+        DataItem::Volume(_) => {
+            Remedy::run("restore it", restore).and_run("to start without that data", skip)
+        }
+        DataItem::Path(_) => Remedy::run("if its files are lost", restore).and_run(
+            "to keep the path as it is now, as after a reset of the node's identity",
+            skip,
         ),
     }
 }

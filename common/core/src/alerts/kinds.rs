@@ -69,6 +69,8 @@ alert_kinds! {
     NodeUnreachable: "machine-away", Cluster, Short;
     /// A node has no connection to the leader, but does not count as unreachable yet.
     NodeDisconnected: "node-disconnected", Cluster, Long;
+    /// The leader refuses a node, because their [releases](../guides/upgrade.md) are more than one apart.
+    VersionMismatch: "version-mismatch", Cluster, Short;
     /// A [key rotation](../guides/operations.md#rotate-the-keys) is due, or a node has not received the new CA.
     KeyRotation: "key-rotation", Cluster, Long;
     /// A second host tried to connect with a node's key.
@@ -106,7 +108,7 @@ alert_kinds! {
     HostConfiguration: "host-configuration", Cluster, Short;
     /// Another process uses a service port on a node.
     PortConflict: "port-conflict", Cluster, Short;
-    /// A node cannot run another task on a network, because it is too old or has no free address.
+    /// A node cannot run another task on a network, because it has no free address.
     NetworksUnavailable: "networks-unavailable", Cluster, Short;
     /// A [replica](../guides/volumes.md#replicate-a-volume) is stale or unreachable, a copy is
     /// corrupt or unusable, no node can hold a missing copy, or replication could not be enabled.

@@ -19,6 +19,7 @@ pub use workloads::{awaited_data, degradation};
 
 use crate::date::Moment;
 use crate::model::{AgentId, App, AppId, JobName, NodeId, Offer, State};
+use crate::remedy::{Operation, Remedy};
 use crate::services::has_route_for;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +44,7 @@ pub struct Alert {
     pub subject: AlertSubject,
     pub kind: AlertKind,
     pub what: String,
-    pub remedy: String,
+    pub remedy: Remedy,
 }
 
 impl AlertSubject {
@@ -68,15 +69,15 @@ impl AlertSubject {
         }
     }
 
-    /// Builds an alert. Its texts may quote user input, which must not start a line of its own.
+    /// Builds an alert. Its text may quote user input, which must not start a line of its own.
     pub fn alert(
         &self,
         kind: AlertKind,
         what: impl Into<String>,
-        remedy: impl Into<String>,
+        remedy: impl Into<Remedy>,
     ) -> Alert {
-        let [what, remedy] = [what.into(), remedy.into()].map(|text| text.replace('\n', "\\n"));
-        Alert { subject: self.clone(), kind, what, remedy }
+        let what = what.into().replace('\n', "\\n");
+        Alert { subject: self.clone(), kind, what, remedy: remedy.into() }
     }
 
     /// Returns whether an app depends on the subject.
@@ -122,10 +123,20 @@ impl Alert {
              except those that must not run twice: job runs, apps labelled MARATHON_SINGLE_INSTANCE_APP, \
              and apps that write to a share or use a volume with automatic failover"
         );
-        let remedy = "bring a majority of the voting masters back; `bramble doctor` on a master \
-            reports a damaged log. If they are lost for good, and no master has a leader, run `bramble recover` on a remaining \
-            master, or `bramble restore` with a backup. If the masters have a leader but only this node is cut off, \
-            check its network; after a restore or a long time offline, it may need `bramble reset-identity`";
+        let remedy = Remedy::outside("bring a majority of the voting masters back")
+            .and_run("on a master, check for a damaged log", Operation::Doctor)
+            .and_run(
+                "if they are lost for good, and no master has a leader, on a remaining master",
+                Operation::Recover,
+            )
+            .and_run("or with a backup", Operation::RestoreState)
+            .and(Remedy::outside(
+                "if the masters have a leader but only this node is cut off, check its network",
+            ))
+            .and_run(
+                "after a restore or a long time offline, it may need",
+                Operation::ResetIdentity,
+            );
         AlertSubject::Cluster.alert(AlertKind::NoQuorum, what, remedy)
     }
 
@@ -134,7 +145,8 @@ impl Alert {
         follower.alert(
             AlertKind::HostNetwork,
             format!("it hears from the leader {leader}, but cannot connect to it. The cluster has a quorum"),
-            format!("allow UDP from this node to the cluster port of {leader}, and run `bramble doctor` there"),
+            Remedy::outside(format!("allow UDP from this node to the cluster port of {leader}"))
+                .and_run("then, on that node", Operation::Doctor),
         )
     }
 }

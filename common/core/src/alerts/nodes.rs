@@ -5,6 +5,7 @@ use crate::model::{
     Agent, AgentId, AppId, HostAlert, HostAlertKind, Ineligibility, Occurrence, Offer, State,
     Vitals,
 };
+use crate::remedy::{Operation, Remedy};
 use crate::scheduler::Reason;
 use std::collections::BTreeMap;
 
@@ -25,13 +26,13 @@ pub(super) fn alerts(state: &State, offers: &[Offer]) -> Vec<Alert> {
         let node = AlertSubject::node(state, id);
         let remedy = || {
             let has_successor = state.successor_of(id).is_some_and(|new| offers.contains_key(&new));
-            let rejoined = has_successor.then(|| {
-                format!(
-                    "a new node has its name. If that is the same host after `bramble reset-identity`, run `bramble node rm {id}`, \
-                     and it takes over the volumes on its disk. Otherwise, "
-                )
-            });
-            rejoined.unwrap_or_default() + "check its power and network"
+            if !has_successor {
+                return Remedy::outside("check its power and network");
+            }
+            let purpose = "a new node has its name. If that is the same host with a new identity, let it take over the \
+                volumes on its disk";
+            Remedy::run(purpose, Operation::remove_node(id))
+                .and(Remedy::outside("otherwise, check its power and network"))
         };
         match offers.get(id) {
             _ if !agent.reachable => {
@@ -41,10 +42,9 @@ pub(super) fn alerts(state: &State, offers: &[Offer]) -> Vec<Alert> {
                     .iter()
                     .any(|(other_id, other)| other_id != id && other.name == agent.name);
                 let argument = if is_ambiguous { id.as_str() } else { &agent.name };
-                let remedy = format!(
-                    "{}; if its disk is lost: bramble node replace {argument} NEW; to remove it permanently: bramble node rm {argument}",
-                    remedy()
-                );
+                let remedy = remedy()
+                    .and_run("if its disk is lost", Operation::replace_node(argument))
+                    .and_run("to remove it permanently", Operation::remove_node(argument));
                 alerts.push(node.alert(Kind::NodeUnreachable, "node is unreachable", remedy));
             }
             None => {
@@ -59,9 +59,6 @@ pub(super) fn alerts(state: &State, offers: &[Offer]) -> Vec<Alert> {
             }
         }
         let reason = match without_addresses.get(id) {
-            Some(Ineligibility::NetworksUnsupported) => {
-                Reason::NetworksUnsupported { host: agent.name.clone() }
-            }
             // No node has a subnet until the range is first needed.
             Some(&Ineligibility::AddressesExhausted { subnet })
                 if state.overlay.range.is_some() =>
@@ -70,11 +67,7 @@ pub(super) fn alerts(state: &State, offers: &[Offer]) -> Vec<Alert> {
             }
             _ => continue,
         };
-        alerts.push(node.alert(
-            Kind::NetworksUnavailable,
-            reason.describe(),
-            reason.suggested_fix(),
-        ));
+        alerts.push(node.alert(Kind::NetworksUnavailable, reason.describe(), reason.remedy()));
     }
     alerts
 }
@@ -82,7 +75,9 @@ pub(super) fn alerts(state: &State, offers: &[Offer]) -> Vec<Alert> {
 /// Returns the alerts about one node's readings.
 pub fn vitals_alerts(node: &AlertSubject, vitals: &Vitals, occupied_ports: &[u16]) -> Vec<Alert> {
     let mut alerts = Vec::new();
-    let mut raise = |kind, what: &str, remedy: &str| alerts.push(node.alert(kind, what, remedy));
+    let mut raise = |kind, what: &str, advice: &str| {
+        alerts.push(node.alert(kind, what, Remedy::outside(advice)))
+    };
     let power =
         "use a stronger power supply and a short, thick cable; undervoltage can corrupt files";
     let cooling = "improve cooling, or use a stronger power supply";
@@ -106,15 +101,20 @@ pub fn vitals_alerts(node: &AlertSubject, vitals: &Vitals, occupied_ports: &[u16
         let remedy = "drain the node and replace the SD card before it loses writes";
         raise(Kind::DiskWorn, &format!("SD card reports {percent}% of its lifetime used"), remedy);
     }
-    if let Some(left) = vitals.disk_left_mib {
-        let remedy = "run `bramble image prune` to remove unused images and `bramble volume ls` to \
-            find data of removed apps; files outside bramble may also use space";
-        raise(Kind::DiskFull, &format!("disk is nearly full: {left} MiB free"), remedy);
-    }
     if !vitals.memory_limits && !vitals.trial {
         let remedy = "add cgroup_enable=memory cgroup_memory=1 to the kernel command line \
             (cmdline.txt on a Raspberry Pi) and reboot";
         raise(Kind::Memory, "kernel does not enforce memory limits", remedy);
+    }
+    if let Some(left) = vitals.disk_left_mib {
+        let remedy = Remedy::run("remove unused images", Operation::PruneImages)
+            .and_run("find data of removed apps", Operation::ListVolumes)
+            .and(Remedy::outside("files outside bramble may also use space"));
+        alerts.push(node.alert(
+            Kind::DiskFull,
+            format!("disk is nearly full: {left} MiB free"),
+            remedy,
+        ));
     }
     alerts.extend(occupied_ports.iter().map(|port| port_conflict(node, *port, None)));
     alerts.extend(vitals.alerts.iter().map(|problem| host_alert(node, problem)));
@@ -137,7 +137,7 @@ fn port_conflict(node: &AlertSubject, port: u16, rivals: Option<(&AppId, &AppId)
         ),
         None => "choose another service port for the app, or connect through other nodes".into(),
     };
-    node.alert(Kind::PortConflict, what, remedy)
+    node.alert(Kind::PortConflict, what, Remedy::edit(remedy))
 }
 
 /// Converts a problem that an agent has found on its host.
@@ -164,7 +164,9 @@ fn elections(state: &State, offers: &[Offer]) -> Option<Alert> {
     Some(AlertSubject::node(state, id).alert(
         Kind::FrequentElections,
         format!("the leader changed {count} times in the last hour"),
-        "check the power and network of the masters, and connect them by cable if possible",
+        Remedy::outside(
+            "check the power and network of the masters, and connect them by cable if possible",
+        ),
     ))
 }
 
@@ -173,14 +175,17 @@ fn key_rotation(state: &State) -> impl Iterator<Item = Alert> {
         AlertSubject::Cluster.alert(
             Kind::KeyRotation,
             "the cluster's keys have not been rotated yet",
-            "start or remove the masters that are down; a majority of all masters must respond",
+            Remedy::outside(
+                "start or remove the masters that are down; a majority of all masters must respond",
+            ),
         )
     });
     let outdated = state.rotations.outdated.iter().map(|id| {
         AlertSubject::node(state, &id.agent()).alert(
             Kind::KeyRotation,
             "node still trusts a CA that has been replaced",
-            "start the node and let it reconnect, or remove it with `bramble node rm`",
+            Remedy::outside("start the node and let it reconnect")
+                .and_run("or remove it", Operation::remove_node(id)),
         )
     });
     due.into_iter().chain(outdated)
@@ -193,8 +198,11 @@ fn unheld_address(state: &State) -> Option<Alert> {
         agent.reachable && networks.any(|network| network.contains(address))
     };
     let what = format!("no reachable node is on the network of the cluster address {address}");
-    let remedy = "choose a free address of the nodes' LAN with `bramble settings \
-        cluster-address=ADDRESS`, or remove it with `cluster-address=none`";
+    let remedy = Remedy::run(
+        "choose a free address of the nodes' LAN",
+        Operation::choose("cluster-address"),
+    )
+    .and_run("or remove it", Operation::set("cluster-address", "none"));
     let is_unheld = !state.agents.values().any(can_hold);
     is_unheld.then(|| AlertSubject::Cluster.alert(Kind::ClusterAddress, what, remedy))
 }

@@ -2,6 +2,7 @@
 
 use super::{Alert, AlertKind, AlertSubject};
 use crate::model::{State, Time};
+use crate::remedy::{Operation, Remedy};
 use crate::services::{Backend, Readiness, TableBuilder, routes};
 
 pub(super) fn alerts(state: &State, now: Time) -> Vec<Alert> {
@@ -12,7 +13,7 @@ pub(super) fn alerts(state: &State, now: Time) -> Vec<Alert> {
                 "it gets no requests for {}, because {} has the same route",
                 route.url, route.owner
             ),
-            "change the host or the path of one of the apps",
+            Remedy::edit("change the host or the path of one of the apps"),
         )
     });
     shadowed.chain(authentication_alerts(state, now)).collect()
@@ -35,17 +36,19 @@ fn authentication_alerts(state: &State, now: Time) -> Vec<Alert> {
             let is_ready = |task: &Backend| task.readiness == Readiness::Ready;
             let (cause, remedy) = match server {
                 Some((app, _)) if services.get(app)?.backends.iter().any(is_ready) => return None,
-                Some((app, _)) => {
-                    (format!("{app} has no healthy instance"), format!("bramble why {app}"))
-                }
+                Some((app, _)) => (
+                    format!("{app} has no healthy instance"),
+                    Operation::Why { app: app.to_string() }.into(),
+                ),
                 None => (
                     format!(
                         "no running app has a published port at {}:{}",
                         auth.host,
                         auth.port.unwrap_or(80)
                     ),
-                    "start the server on one of this app's networks, and give its port a route"
-                        .into(),
+                    Remedy::edit(
+                        "start the server on one of this app's networks, and give its port a route",
+                    ),
                 ),
             };
             let what = format!(

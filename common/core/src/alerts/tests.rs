@@ -69,7 +69,7 @@ fn each_reading_has_its_alert() {
     };
     let alerts = vitals_alerts(&node, &faulty, &[80]);
     let kinds: Vec<&str> = alerts.iter().map(|alert| alert.kind.name()).collect();
-    let expected = "power-history throttled temperature disk-worn disk-full memory port-conflict \
+    let expected = "power-history throttled temperature disk-worn memory disk-full port-conflict \
         slow-disk memory storage host-network host-configuration";
     assert_eq!(kinds.join(" "), expected);
 }
@@ -99,7 +99,7 @@ fn nodes_and_apps_raise_alerts() {
             own_ports: Vec::new(),
             occupied_ports: Vec::new(),
             denied: [].into(),
-            supports_jobs: true,
+            knows_jobs: true,
             tunnels: <_>::default(),
             api_port: None,
             kv: <_>::default(),

@@ -5,6 +5,7 @@ use crate::model::{
     AgentId, DataItem, ReplicaState, SnapshotId, SnapshotKind, State, Time, VolumeFault, VolumeId,
     VolumeRecord, VolumeReports,
 };
+use crate::remedy::{Operation, Remedy};
 use crate::volumes::{
     NO_COPY, failover_blocker, fault_of, orphans, rejoined_owner, report_of, substitutes,
 };
@@ -27,8 +28,15 @@ impl VolumeFacts<'_> {
         let namesakes = namesakes.map(|(name, id, node)| {
             AlertSubject::Volume(name.into()).alert(
                 Kind::VolumeDiverged,
-                format!("{} has orphaned data of an earlier volume with this name", self.state.agent_name(node)),
-                format!("save it with `bramble volume export '{id}'`, which `bramble volume import` can read. Then delete it with `bramble volume rm '{id}'`"),
+                format!(
+                    "{} has orphaned data of an earlier volume with this name",
+                    self.state.agent_name(node)
+                ),
+                Remedy::run(
+                    "save it as an archive",
+                    Operation::ExportVolume { volume: id.to_string(), snapshot: None },
+                )
+                .and_run("then delete it", Operation::remove_volume(id)),
             )
         });
         recorded.chain(namesakes).collect()
@@ -46,16 +54,28 @@ impl VolumeFacts<'_> {
                 Some(VolumeFault::Corrupt) if is_owner => Some(subject.alert(
                     Kind::VolumeDegraded,
                     format!("the data on its owner {host} is corrupt"),
-                    format!("check that node's disk, and change to another copy with `bramble volume move {name}`"),
+                    Remedy::outside("check that node's disk").and_run(
+                        "change to another copy",
+                        Operation::MoveVolume { volume: Some(name.clone()), node: None },
+                    ),
                 )),
                 Some(fault) if is_replica => Some(subject.alert(
                     Kind::VolumeDegraded,
-                    format!("the copy on {host} is {}", if fault == VolumeFault::Corrupt { "corrupt" } else { "unusable" }),
-                    "check that node's disk. The copy is sent again, or moves to another node",
+                    format!(
+                        "the copy on {host} is {}",
+                        if fault == VolumeFault::Corrupt { "corrupt" } else { "unusable" }
+                    ),
+                    Remedy::outside(
+                        "check that node's disk. The copy is sent again, or moves to another node",
+                    ),
                 )),
                 _ => volume.seeding_error(self.reports, id, holder).map(|error| {
                     let what = format!("it cannot be copied to {host}: {error}");
-                    subject.alert(Kind::VolumeDegraded, what, format!("bramble volume inspect {name}"))
+                    subject.alert(
+                        Kind::VolumeDegraded,
+                        what,
+                        Operation::InspectVolume { volume: name.clone() },
+                    )
                 }),
             });
             let diverged =
@@ -64,17 +84,16 @@ impl VolumeFacts<'_> {
                 subject.alert(
                     Kind::VolumeDiverged,
                     divergence(snapshot, &host),
-                    format!(
-                        "export that snapshot, and roll back to it only if it has what you need. Then run `bramble volume rm {name} \
-                         --snapshot {snapshot}`"
-                    ),
+                    Remedy::settle_divergence(name, snapshot),
                 )
             }));
         }
         if alerts.iter().all(|alert| alert.kind == Kind::VolumeDiverged) {
             alerts.extend(self.blocker(id, volume).map(|reason| {
                 let what = format!("it cannot fail over automatically: {reason}");
-                subject.alert(Kind::FailoverBlocked, what, format!("remove that obstacle, or run `bramble volume update {name} --failover manual`"))
+                let remedy = Remedy::outside("remove that obstacle")
+                    .and_run("or fail over manually", Operation::set_failover(name, "manual"));
+                subject.alert(Kind::FailoverBlocked, what, remedy)
             }));
         }
         alerts
@@ -136,10 +155,10 @@ impl VolumeFacts<'_> {
             return Some(reversion(state, id, name, &host));
         }
         let (cause, force) = if volume.silent_owner(state, reports, id).is_some() {
-            (format!("its owner {host} is unreachable"), " --force")
+            (format!("its owner {host} is unreachable"), true)
         } else {
             fault_of(reports, owner, id).filter(|fault| *fault == VolumeFault::Unusable)?;
-            (format!("its owner {host} cannot write to it, and may have a failed disk"), "")
+            (format!("its owner {host} cannot write to it, and may have a failed disk"), false)
         };
         let copy = substitutes(reports, id, volume).into_iter().find_map(|copy| {
             let minutes = now.since_ms(copy.snapshot?.taken_at) / 60_000;
@@ -148,21 +167,18 @@ impl VolumeFacts<'_> {
                 state.agent_name(copy.agent_id)
             ))
         });
+        let mut remedy = Remedy::outside(format!("repair {host}"));
         let (what, remedy) = match copy {
-            Some(copy) => (
-                format!("{cause}; {copy}"),
-                format!(
-                    "repair {host}, or continue with that copy: `bramble volume failover {name}{force}`"
-                ),
-            ),
+            Some(copy) => {
+                let failover = Operation::FailOver { volume: name.clone(), node: None, force };
+                (format!("{cause}; {copy}"), remedy.and_run("or continue with that copy", failover))
+            }
             None => {
-                let mut remedy = format!("repair {host}");
                 let is_saved =
                     state.item_record(&DataItem::Volume(name.clone())).saved_at().is_some();
                 if is_saved && !state.is_reachable(owner) {
-                    remedy += &format!(
-                        ", or continue with its backup: `bramble node replace {host} NEW`"
-                    );
+                    remedy = remedy
+                        .and_run("or continue with its backup", Operation::replace_node(&host));
                 }
                 (format!("{cause}, and no connected node has a copy"), remedy)
             }
@@ -176,7 +192,7 @@ fn rejoin(state: &State, name: &str, old: &AgentId, new: &AgentId) -> Alert {
     AlertSubject::Volume(name.into()).alert(
         Kind::VolumeUnavailable,
         format!("its owner {owner} is unreachable, and the node {host} has joined with that disk"),
-        format!("unless that disk is a clone, run `bramble node rm {old}` to continue with it"),
+        Remedy::run("unless that disk is a clone, continue with it", Operation::remove_node(old)),
     )
 }
 
@@ -184,16 +200,18 @@ fn reversion(state: &State, id: &VolumeId, name: &str, host: &str) -> Alert {
     let what = format!(
         "its data on {host} went back in time, as after restoring a disk image. Its apps are stopped"
     );
-    let mut remedy = format!(
-        "continue with the newer copy: `bramble volume failover {name}`. To use the data on {host} instead, add --node {host}"
-    );
+    let failover = |node| Operation::FailOver { volume: name.into(), node, force: false };
+    let mut remedy = Remedy::run("continue with the newer copy", failover(None))
+        .and_run(format!("to use the data on {host} instead"), failover(Some(host.into())));
     let users = state.volume_group([id]).1;
     if let Some(pinned) = users.iter().find(|user| user.app.is_confined_to(host)) {
         let app = &pinned.app.id;
-        remedy += &format!(". {app} is pinned, so then run `bramble volume move {name} {host}`");
+        remedy =
+            remedy.and_run(format!("{app} is pinned, so then"), Operation::move_volume(name, host));
     }
-    remedy += &format!(
-        ". The node's other data is old too: `bramble restore --node {host} --backup ID` restores it from an earlier backup"
+    let remedy = remedy.and_run(
+        "the node's other data is old too. To restore it from an earlier backup",
+        Operation::RestoreNode { node: host.into() },
     );
     AlertSubject::Volume(name.into()).alert(Kind::VolumeUnavailable, what, remedy)
 }

@@ -6,6 +6,7 @@ use crate::model::{
     AgentId, AppRecord, Instance, JobName, JobRecord, ReplicaState, State, Time, Trigger,
     VolumeFormat, VolumeRecord,
 };
+use crate::remedy::{Operation, Remedy};
 use crate::volumes::{Evacuation, evacuations};
 use std::collections::BTreeSet;
 
@@ -20,7 +21,7 @@ pub(super) fn alerts(state: &State, now: Time) -> Vec<Alert> {
         alerts.push(AlertSubject::Volume(volume.name.clone()).alert(
             Kind::VolumeDegraded,
             format!("volume is degraded: {detail}"),
-            format!("bramble volume inspect {}", volume.name),
+            Operation::InspectVolume { volume: volume.name.clone() },
         ));
     }
     alerts.extend(state.draining.keys().flat_map(|node| failed_evacuations(state, node)));
@@ -42,14 +43,18 @@ pub(super) fn alerts(state: &State, now: Time) -> Vec<Alert> {
         alerts.push(AlertSubject::Job(name.clone()).alert(
             Kind::JobFailed,
             format!("the last run of this job failed{separator}{message}"),
-            format!("bramble job logs {name}"),
+            Operation::JobLogs { job: name.to_string(), follow: false },
         ));
     }
     let instances = state.instances.values();
     let pending = instances.filter_map(|instance| job_pending_too_long(state, instance, now));
     alerts.extend(pending.collect::<BTreeSet<_>>().into_iter().map(|name| {
         let what = "job run is waiting for a node that can run it";
-        AlertSubject::Job(name.clone()).alert(Kind::JobPending, what, format!("bramble why {name}"))
+        AlertSubject::Job(name.clone()).alert(
+            Kind::JobPending,
+            what,
+            Operation::Why { app: name.to_string() },
+        )
     }));
     alerts
 }
@@ -61,23 +66,22 @@ fn failed_evacuations<'a>(state: &'a State, node: &'a AgentId) -> impl Iterator<
         Some(AlertSubject::Volume(volume.name.clone()).alert(
             Kind::DrainFailed,
             format!("it is still on the draining node {host}, because {}", failure.message),
-            format!(
-                "wait for the next attempt, or start one with `bramble node drain {host} --wait`"
+            Remedy::run(
+                "wait for the next attempt, or start one",
+                Operation::Drain { node: host, move_volumes: false, wait: true },
             ),
         ))
     })
 }
 
 fn app_alert(state: &State, record: &AppRecord, problem: Problem<'_>) -> Alert {
-    let name = record.app.id.as_str().trim_start_matches('/');
-    let mut remedy = format!("bramble why {name}");
+    let app = || short_name(&record.app);
+    let mut remedy = Remedy::from(Operation::Why { app: app() });
     let (kind, what) = match (problem, record.failures.len()) {
         (Problem::Crashing | Problem::Unhealthy(_), _) if record.unproven_update().is_some() => {
-            let data = record.updates.last.iter().flat_map(|update| update.data_commands());
-            remedy = format!("bramble app rollback {name}");
-            let data = data.collect::<Vec<_>>().join("; ");
-            if !data.is_empty() {
-                remedy += &format!(". If the old image fails with the migrated data: {data}");
+            remedy = Operation::RollBackApp { app: app(), version: None, force: false }.into();
+            for rollback in record.updates.last.iter().flat_map(|update| update.data_rollbacks()) {
+                remedy = remedy.and_run("if the old image fails with the migrated data", rollback);
             }
             (Kind::UpdateFailed, "the updated image does not work".into())
         }
@@ -98,12 +102,16 @@ fn app_alert(state: &State, record: &AppRecord, problem: Problem<'_>) -> Alert {
         ),
         (Problem::Unschedulable, _) => (Kind::AppPending, "waiting for a missing secret".into()),
         (Problem::AwaitingPromotion, _) => {
-            remedy =
-                format!("bramble deployment promote {name}, or bramble deployment withdraw {name}");
+            remedy = Remedy::run("continue", Operation::Promote { app: app() })
+                .and_run("or roll back", Operation::Withdraw { app: app() });
             (Kind::AwaitingPromotion, "new version is awaiting promotion".into())
         }
     };
     AlertSubject::App(record.app.id.clone()).alert(kind, what, remedy)
+}
+
+fn short_name(app: &crate::model::App) -> String {
+    app.id.as_str().trim_start_matches('/').into()
 }
 
 /// Describes a wait that no node could end, such as that for a backup or a restore.
@@ -125,9 +133,9 @@ fn missed_update(AppRecord { app, updates, .. }: &AppRecord) -> Option<Alert> {
     Some(AlertSubject::App(app.id.clone()).alert(
         Kind::UpdateFailed,
         format!("the scheduled update could not start: {error}"),
-        format!(
-            "bramble app update {}, or wait for the next attempt",
-            app.id.as_str().trim_start_matches('/')
+        Remedy::run(
+            "wait for the next attempt, or start one",
+            Operation::UpdateApp { app: short_name(app) },
         ),
     ))
 }
@@ -141,10 +149,7 @@ fn undone_update(state: &State, record: &AppRecord) -> Option<Alert> {
     let is_undone = (has_failed || record.last_rollback.as_ref()?.version > tried.previous)
         && state.updated_app(app)?.image_digests == tried.digests;
     (is_undone && app.policy().update_schedule().is_some()).then(|| {
-        let remedy = format!(
-            "bramble app update {} tries it again",
-            app.id.as_str().trim_start_matches('/')
-        );
+        let remedy = Remedy::run("try it again", Operation::UpdateApp { app: short_name(app) });
         AlertSubject::App(app.id.clone()).alert(
             Kind::UpdateFailed,
             "the scheduled update was rolled back",

@@ -2,13 +2,15 @@
 
 use crate::command::Rejection;
 use crate::model::VolumeConflict;
+use crate::remedy::Operation;
 use thiserror::Error;
 
 /// Why a backup cannot copy one item.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ItemError {
     #[error(
-        "no agent is named {0}. If it was replaced, name its successor. Otherwise, run `bramble node replace {0} NEW`, or leave the path out"
+        "no agent is named {0}. If it was replaced, name its successor. Otherwise, run `{replace}`, or leave the path out",
+        replace = Operation::replace_node(.0)
     )]
     UnknownNode(String),
     #[error("{0} is unreachable. Start or replace that node")]
@@ -18,7 +20,8 @@ pub enum ItemError {
     #[error("its data went back in time. See `bramble doctor`")]
     Reverted,
     #[error(
-        "its apps could not start again after a pause, because {0} is drained. Run `bramble node undrain {0}`, or stop them first"
+        "its apps could not start again after a pause, because {0} is drained. Run `{undrain}`, or stop them first",
+        undrain = Operation::Undrain { node: .0.clone() }
     )]
     Drained(String),
 }

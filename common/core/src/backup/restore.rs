@@ -8,6 +8,7 @@ use crate::model::{
     VolumeFormat, VolumeId, VolumeRecord, VolumeRetention,
 };
 use crate::model::{ClusterSettings, NodeSettings};
+use crate::remedy::Operation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -38,7 +39,7 @@ impl State {
             Some(restore) if restore.backup == backup => return Ok(()),
             // Another backup of the same cluster can supply the data that is still missing.
             Some(restore)
-                if self.supports(crate::level::NODE_LOSS)
+                if self.follows(crate::replay::NODE_LOSS)
                     && restore.backup.split(' ').next() == backup.split(' ').next()
                     && (!restore.has_all_records || self.awaits_any_restore()) =>
             {
@@ -54,7 +55,10 @@ impl State {
         let spaces = self.kv.spaces.keys().map(|id| format!("the key space {id}"));
         // The contents of its revisions would take the place of the saved ones.
         let projects = self.projects.values().map(|record| {
-            format!("the record of a project (`bramble compose -p {} forget`)", record.spec.name)
+            format!(
+                "the record of a project (`{}`)",
+                Operation::ForgetProject { project: record.spec.name.clone() }
+            )
         });
         apps.chain(jobs)
             .chain(volumes)
@@ -73,9 +77,6 @@ pub fn plan_restore(
     request: &RestoreRequest,
 ) -> Result<RestorePlan, RestorePlanError> {
     state.check_restorable(&request.backup)?;
-    if !saved.projects.is_empty() && !state.supports(crate::level::PROJECTS) {
-        return Err(RestorePlanError::ProjectsUnsupported);
-    }
     let mut target = state.clone();
     // The volumes that were stored next to a local repository must be next to it again.
     let mut requested =

@@ -34,7 +34,7 @@ pub enum BackupChange {
         restore: RestoreRecord,
         records: Vec<RestoredRecord>,
     },
-    /// Records the items of a complete or partial backup. This and the next changes require [`crate::level::NODE_LOSS`].
+    /// Records the items of a complete or partial backup.
     Saved {
         started_at: Time,
         /// `None` for a scheduled backup.
@@ -82,6 +82,5 @@ pub enum RestoredRecord {
     Job(Arc<JobRecord>),
     Schedule(Box<BackupSettings>),
     Project(GroupId, Arc<ProjectRecord>),
-    /// Requires [`crate::level::NODE_LOSS`].
     Item(DataItem, ItemRecord),
 }

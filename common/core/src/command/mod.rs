@@ -1,5 +1,6 @@
 //! The commands that change cluster state, and the reasons for rejecting them.
 
+mod app;
 mod backup;
 mod framework;
 mod kv;
@@ -7,6 +8,7 @@ mod project;
 mod rejection;
 mod volume;
 
+pub use app::{AppChange, GroupChange};
 pub use backup::{BackupChange, RestoredRecord};
 pub use framework::{ExecutorLaunch, FrameworkChange, FrameworkRejection, TaskLaunch};
 pub use kv::{KeyCondition, KeyContent, KeyError, KeyErrorKind, KeyOperation, KeyWrite, KvCommand};
@@ -55,7 +57,9 @@ pub enum Command {
         bootstrap_node: Node,
     },
     /// Admit a node, or update the name and role of one already admitted.
-    AdmitNode { node: Node },
+    AdmitNode {
+        node: Node,
+    },
     /// Replace the join secret's digest and the encrypted token that masters display.
     RotateToken {
         join_secret_sha256: String,
@@ -63,11 +67,20 @@ pub enum Command {
         sealed: Option<SealedToken>,
     },
     /// Register or re-register an agent with its resources.
-    RegisterAgent { agent: Agent },
+    RegisterAgent {
+        agent: Agent,
+    },
     /// Record whether an agent has a session.
-    SetReachable { agent_id: AgentId, reachable: bool },
+    SetReachable {
+        agent_id: AgentId,
+        reachable: bool,
+    },
     /// Create, change, restart or remove apps in one deployment.
-    ChangeApps { deployment_id: DeploymentId, changes: Vec<AppChange>, force: bool },
+    ChangeApps {
+        deployment_id: DeploymentId,
+        changes: Vec<AppChange>,
+        force: bool,
+    },
     /// Autoscale an app. Does nothing if the app's version has changed since, and does not
     /// interfere with other deployments.
     Scale {
@@ -80,25 +93,45 @@ pub enum Command {
     },
     /// Complete step `from_step` and start the next step, or finish the deployment after the last
     /// step.
-    AdvanceDeployment { id: DeploymentId, from_step: u32 },
+    AdvanceDeployment {
+        id: DeploymentId,
+        from_step: u32,
+    },
     /// Cancel a deployment at its current step.
-    CancelDeployment { id: DeploymentId },
+    CancelDeployment {
+        id: DeploymentId,
+    },
     /// Add pending instances of an app's current version.
-    AddInstances { app_id: AppId, ids: Vec<InstanceId> },
+    AddInstances {
+        app_id: AppId,
+        ids: Vec<InstanceId>,
+    },
     /// Stop instances. Instances with volumes are parked with their volumes; all others are
     /// removed.
-    Decommission { ids: Vec<InstanceId> },
+    Decommission {
+        ids: Vec<InstanceId>,
+    },
     /// Assign pending instances to agents. Each placement is revalidated, and an instance that no
     /// longer fits stays pending (see [`crate::event::Event::AssignmentRefused`]).
-    Assign { assignments: Vec<InstancePlacement> },
+    Assign {
+        assignments: Vec<InstancePlacement>,
+    },
     /// Record task status updates from agents.
-    RecordStatus { statuses: Vec<TaskStatus> },
+    RecordStatus {
+        statuses: Vec<TaskStatus>,
+    },
     /// Reset an app's launch delay.
-    ResetDelay { app_id: AppId },
+    ResetDelay {
+        app_id: AppId,
+    },
     /// Subscribe this URL to events. Idempotent.
-    AddCallback { url: String },
+    AddCallback {
+        url: String,
+    },
     /// Unsubscribe this URL from events. Idempotent.
-    RemoveCallback { url: String },
+    RemoveCallback {
+        url: String,
+    },
     /// Change groups and the apps in them in one deployment: first the groups, then the apps.
     ChangeGroup {
         deployment_id: DeploymentId,
@@ -111,16 +144,23 @@ pub enum Command {
         /// this change.
         #[serde(default)]
         replaces: Option<DeploymentId>,
-        /// Set if the group is a Compose project's. Requires [`crate::level::PROJECTS`].
+        /// Set if the group is a Compose project's.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         project: Option<Box<ProjectCommit>>,
     },
     /// Set whether apps of a top-level group must use its role. Starts no deployment.
-    EnforceRole { group: GroupId, enforce: bool },
+    EnforceRole {
+        group: GroupId,
+        enforce: bool,
+    },
     /// Store a master's encrypted copy of the data key. The first copy sets the cluster's key; a
     /// copy of a different key is rejected.
     #[serde(rename = "KeepDataKey")]
-    StoreDataKey { id: String, node_id: NodeId, copy: Sealed },
+    StoreDataKey {
+        id: String,
+        node_id: NodeId,
+        copy: Sealed,
+    },
     /// Store the CA key and the join token, encrypted with the data key `key_id`.
     #[serde(rename = "KeepAuthority")]
     StoreCaKey {
@@ -139,76 +179,144 @@ pub enum Command {
         is_internal: bool,
     },
     /// Remove a secret. Tasks that have already received it are unaffected.
-    RemoveSecret { name: String },
+    RemoveSecret {
+        name: String,
+    },
     /// Resize running tasks to their app's current size. Each task is revalidated and left
     /// unchanged if it cannot be resized.
-    Resize { app_id: AppId, ids: Vec<InstanceId> },
+    Resize {
+        app_id: AppId,
+        ids: Vec<InstanceId>,
+    },
     /// Stop instances and delete their volumes, including the data.
-    Wipe { ids: Vec<InstanceId> },
+    Wipe {
+        ids: Vec<InstanceId>,
+    },
     /// Forget released volumes after their agent has deleted the data.
-    ForgetVolumes { agent_id: AgentId, ids: Vec<VolumeId> },
+    ForgetVolumes {
+        agent_id: AgentId,
+        ids: Vec<VolumeId>,
+    },
     /// Roll back a deployment. Reverts everything that it changed, and nothing else.
-    RollBack { id: DeploymentId, deployment_id: DeploymentId, reason: RollbackReason },
+    RollBack {
+        id: DeploymentId,
+        deployment_id: DeploymentId,
+        reason: RollbackReason,
+    },
     /// Record the progress of a deployment's rollouts.
-    ReviewRollouts { id: DeploymentId },
+    ReviewRollouts {
+        id: DeploymentId,
+    },
     /// Promote the canary or blue/green versions of a deployment.
-    Promote { id: DeploymentId },
+    Promote {
+        id: DeploymentId,
+    },
     /// Add pending instances of the stable version during a rollout.
-    AddStable { app_id: AppId, ids: Vec<InstanceId> },
+    AddStable {
+        app_id: AppId,
+        ids: Vec<InstanceId>,
+    },
     /// Release an unused volume: either an orphan, or a volume of a parked instance, which is then
     /// removed with all of its volumes.
     #[serde(rename = "GiveUpVolume")]
-    ReleaseVolume { agent_id: AgentId, id: VolumeId },
+    ReleaseVolume {
+        agent_id: AgentId,
+        id: VolumeId,
+    },
     /// Change an agent's user-defined attributes and the roles to which it offers resources.
-    ChangeAgent { agent_id: AgentId, change: AgentChange },
+    ChangeAgent {
+        agent_id: AgentId,
+        change: AgentChange,
+    },
     /// Mark long-unreachable instances as inactive, so that each is replaced.
-    Deactivate { ids: Vec<InstanceId> },
+    Deactivate {
+        ids: Vec<InstanceId>,
+    },
     /// Remove instances whose agent is considered lost. If the agent returns, it stops their tasks.
-    Expunge { ids: Vec<InstanceId> },
+    Expunge {
+        ids: Vec<InstanceId>,
+    },
     /// Remove a node from the cluster, replace its tasks, and rotate the join secret so that the
     /// node cannot rejoin automatically.
-    RemoveNode { node_id: NodeId, join_secret_sha256: String, sealed: Option<SealedToken> },
+    RemoveNode {
+        node_id: NodeId,
+        join_secret_sha256: String,
+        sealed: Option<SealedToken>,
+    },
     /// Replace the CA, the data key and the join secret. Rejected if a secret has changed since the
     /// secrets were re-encrypted.
-    ReplaceKeys { keys: Box<NewKeys> },
+    ReplaceKeys {
+        keys: Box<NewKeys>,
+    },
     /// Make the leader replace the keys.
     RequestRotation,
     /// A member has stored its certificate from this CA.
-    ConfirmCa { node_id: NodeId, ca: Vec<u8> },
+    ConfirmCa {
+        node_id: NodeId,
+        ca: Vec<u8>,
+    },
     /// Replace the ACME certificates, or the ACME account, in these secrets.
-    ExposeCertificates { secrets: Vec<String> },
+    ExposeCertificates {
+        secrets: Vec<String>,
+    },
     /// Admit or change a restricted agent.
     Restrict(Box<RestrictionChange>),
     /// Change what the role `deploy` may use in a group, which need not exist.
-    ChangeGrants { group: GroupId, add: Vec<Grant>, remove: Vec<Grant> },
+    ChangeGrants {
+        group: GroupId,
+        add: Vec<Grant>,
+        remove: Vec<Grant>,
+    },
     /// Stop scheduling on an agent and migrate its tasks.
-    Drain { agent_id: AgentId },
+    Drain {
+        agent_id: AgentId,
+    },
     /// Resume scheduling on a drained agent. Tasks that have not migrated stay.
-    Undrain { agent_id: AgentId },
+    Undrain {
+        agent_id: AgentId,
+    },
     /// Migrate a task to balance the load.
-    Rebalance { task_id: TaskId },
+    Rebalance {
+        task_id: TaskId,
+    },
     /// Cancel rebalancing moves that could not complete.
-    EndRebalance { task_ids: Vec<TaskId> },
+    EndRebalance {
+        task_ids: Vec<TaskId>,
+    },
     /// Raise the feature level once every master supports it. See [`crate::level`].
-    RaiseLevel { level: u32 },
+    RaiseLevel {
+        level: u32,
+    },
     /// Bind the names of loaded images to their digests. An empty set unbinds the name.
     NameImages {
         images: BTreeMap<String, BTreeSet<String>>,
-        /// Requires [`crate::level::DEPLOY_ROLE`].
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         by_operator: bool,
     },
-    /// Records the digests that tags have at their registries, by qualified name. Requires
-    /// [`crate::level::DOCKER_LIFECYCLE`].
-    RecordTags { digests: BTreeMap<String, String> },
+    /// Records the digests that tags have at their registries, by qualified name.
+    RecordTags {
+        digests: BTreeMap<String, String>,
+    },
     /// Record what a check for updates has found. Unlike a pull, it does not affect the next deployment.
-    RecordChecks { digests: BTreeMap<String, String> },
+    RecordChecks {
+        digests: BTreeMap<String, String>,
+    },
     /// Begin or end the time in which an update pulls its images.
-    AwaitImages { id: DeploymentId, app_id: AppId, wait: crate::model::ImageWait },
+    AwaitImages {
+        id: DeploymentId,
+        app_id: AppId,
+        wait: crate::model::ImageWait,
+    },
     /// Sets an app's update error, and the other parts that `updates` has. Requires the same level.
-    RecordUpdates { app_id: AppId, updates: crate::model::ImageUpdates },
+    RecordUpdates {
+        app_id: AppId,
+        updates: crate::model::ImageUpdates,
+    },
     /// Create, change or remove a user of the API.
-    ChangeUser { name: String, change: UserChange },
+    ChangeUser {
+        name: String,
+        change: UserChange,
+    },
     /// Create or replace a job, keeping its history.
     PutJob {
         job: Box<Job>,
@@ -219,7 +327,9 @@ pub enum Command {
         counts: RunCounts,
     },
     /// Remove a job, and kill its runs.
-    RemoveJob { name: JobName },
+    RemoveJob {
+        name: JobName,
+    },
     /// Start due runs. The leader computes the times, because masters may have different time zone
     /// databases.
     StartRuns {
@@ -234,37 +344,61 @@ pub enum Command {
         app: Option<Box<App>>,
     },
     /// Mark a job as successful, so that its dependent jobs start.
-    SucceedJob { name: JobName },
+    SucceedJob {
+        name: JobName,
+    },
     /// Stop job runs. With `overdue`, they count as failed.
-    StopRuns { ids: Vec<InstanceId>, overdue: bool },
+    StopRuns {
+        ids: Vec<InstanceId>,
+        overdue: bool,
+    },
     /// Record a report from the run with this task id.
-    ReportRun { name: JobName, task_id: TaskId, report: RunReport },
+    ReportRun {
+        name: JobName,
+        task_id: TaskId,
+        report: RunReport,
+    },
     /// Stop an app that has scaled to zero, so that requests no longer start it.
-    StayStopped { app_id: AppId },
-    /// Advance cluster time to the date. The skipped time counts toward no retention or time limit. Requires
-    /// [`crate::level::CORRECTED_DATES`].
-    SkipTime { to: Time },
-    /// Replace the cluster settings. Requires [`crate::level::SETTINGS`], as does `RecordDropout`.
-    PutSettings { settings: ClusterSettings },
+    StayStopped {
+        app_id: AppId,
+    },
+    /// Advance cluster time to the date. The skipped time counts toward no retention or time limit.
+    SkipTime {
+        to: Time,
+    },
+    /// Replace the cluster settings.
+    PutSettings {
+        settings: ClusterSettings,
+    },
     /// Record a network dropout: an agent was unreachable from every node, then reconnected without
     /// restarting.
-    RecordDropout { agent_id: AgentId },
-    /// Create a network. Requires [`crate::level::NETWORKS`], as do the next two commands.
-    CreateNetwork { name: String, internal: bool, labels: BTreeMap<String, String> },
+    RecordDropout {
+        agent_id: AgentId,
+    },
+    /// Create a network.
+    CreateNetwork {
+        name: String,
+        internal: bool,
+        labels: BTreeMap<String, String>,
+    },
     /// Remove a network that no app, pod or job uses.
-    RemoveNetwork { name: String },
+    RemoveNetwork {
+        name: String,
+    },
     /// Make the nodes set up and probe tunnels to each other for a short time.
     CheckTunnels,
-    /// Requires [`crate::level::VOLUMES`].
     ChangeVolume(VolumeChange),
-    /// Requires [`crate::level::FRAMEWORKS`].
-    ChangeFramework { id: FrameworkId, change: FrameworkChange },
-    /// Requires [`crate::level::FRAMEWORKS`].
-    PutRole { name: String, settings: RoleSettings },
-    /// Requires [`crate::level::KV`].
+    ChangeFramework {
+        id: FrameworkId,
+        change: FrameworkChange,
+    },
+    PutRole {
+        name: String,
+        settings: RoleSettings,
+    },
     Kv(KvCommand),
     /// Record that an agent failed to pull an image of an app's `version` before an update, as if
-    /// a task had failed to. Requires [`crate::level::PREFETCH`].
+    /// a task had failed to.
     FailPrefetch {
         app_id: AppId,
         version: Time,
@@ -272,10 +406,11 @@ pub enum Command {
         agent_id: AgentId,
         message: String,
     },
-    /// Requires [`crate::level::FULL_BACKUP`].
     ChangeBackups(BackupChange),
-    /// Requires [`crate::level::PROJECTS`].
-    ChangeProject { id: GroupId, change: ProjectChange },
+    ChangeProject {
+        id: GroupId,
+        change: ProjectChange,
+    },
 }
 
 /// How a command is treated while the leader's disk is full.
@@ -397,69 +532,6 @@ pub enum UserChange {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         derived: bool,
     },
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AppChange {
-    /// Create an app. Rejected if the id is in use.
-    Create(App),
-    /// Replace an app. Rejected if the app does not exist.
-    Update(App),
-    /// Like `Update`, but the app keeps the digests of the tags that it already has.
-    Edit(App),
-    Restart(AppId),
-    Remove(AppId),
-    /// Create or replace an app from a definition that is already in the state, which keeps the
-    /// command small when a large group is scaled or rolled back. Requires
-    /// [`crate::level::LARGE_INPUT`].
-    Reuse {
-        id: AppId,
-        version: Time,
-        instances: u32,
-    },
-}
-
-impl AppChange {
-    /// Converts the change to [`AppChange::Reuse`] if its definition is already in the state.
-    pub fn compact(self, state: &State) -> AppChange {
-        let (AppChange::Create(app) | AppChange::Update(app)) = &self else { return self };
-        let stored = state.definition(&app.id, app.version);
-        let only_scaled = |stored: &App| App { instances: app.instances, ..stored.clone() } == *app;
-        if !stored.is_some_and(only_scaled) {
-            return self;
-        }
-        AppChange::Reuse { id: app.id.clone(), version: app.version, instances: app.instances }
-    }
-
-    /// Converts an [`AppChange::Update`] to an [`AppChange::Edit`], once all masters know it.
-    pub fn keeping_digests(self, state: &State) -> AppChange {
-        match self {
-            AppChange::Update(app)
-                if state.supports(crate::level::KEPT_DIGESTS)
-                    && app.tagged_images().next().is_some() =>
-            {
-                AppChange::Edit(app)
-            }
-            other => other,
-        }
-    }
-
-    pub fn app_id(&self) -> &AppId {
-        match self {
-            AppChange::Create(app) | AppChange::Update(app) | AppChange::Edit(app) => &app.id,
-            AppChange::Restart(id) | AppChange::Remove(id) | AppChange::Reuse { id, .. } => id,
-        }
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum GroupChange {
-    /// Create a group. Rejected if a group or an app already has this path.
-    Create { id: GroupId, dependencies: Vec<AppId> },
-    /// Create a group, or set the dependencies of an existing group without changing its members.
-    Put { id: GroupId, dependencies: Vec<AppId> },
-    /// Remove a group and its contents. The root group is only emptied.
-    Remove(GroupId),
 }
 
 /// The scheduler's placement of an instance.

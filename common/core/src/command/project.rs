@@ -1,6 +1,7 @@
 //! The commands that change a Compose project's record.
 
 use crate::model::{AppId, ProjectSpec, RevisionCause, Sealed};
+use crate::remedy::Operation;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
@@ -45,7 +46,7 @@ pub enum ProjectRejection {
     Unknown(String),
     #[error("the project has changed since this plan was made. Nothing was applied. Try again")]
     Stale,
-    #[error("the project {0} has services. Run `bramble compose -p {0} down` first")]
+    #[error("the project {0} has services. Run `{down}` first", down = Operation::ProjectDown { project: .0.clone() })]
     HasServices(String),
     #[error(
         "{app} would write to the volume {volume} while {other} still does. Stop {other} first. If both are meant to run, add --force"

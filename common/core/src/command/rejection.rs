@@ -80,10 +80,8 @@ pub enum Rejection {
     LastMaster(NodeId),
     #[error("a secret was changed concurrently")]
     SecretsChanged,
-    #[error(
-        "jobs are not available until all masters are updated and the rollback window \
-         (update-grace) has passed. Run `bramble status` to see their versions"
-    )]
+    /// Only a stored log can have such a command.
+    #[error("the cluster's feature level has no jobs")]
     JobsTooEarly,
     #[error("Job '{0}' not found")]
     JobUnknown(JobName),

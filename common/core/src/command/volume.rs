@@ -33,8 +33,7 @@ pub enum VolumeChange {
     StopTasks {
         operation: u64,
     },
-    /// Stops these apps for a backup of their bound paths, and lets all others start again. Requires
-    /// [`crate::level::DOCKER_LIFECYCLE`].
+    /// Stops these apps for a backup of their bound paths, and lets all others start again.
     PauseApps {
         apps: std::collections::BTreeSet<crate::model::AppId>,
     },
@@ -72,17 +71,17 @@ pub enum VolumeChange {
     Evacuate {
         agent_id: AgentId,
     },
-    /// Ends the tasks of a volume whose owner went back in time. Requires [`crate::level::NODE_LOSS`].
+    /// Ends the tasks of a volume whose owner went back in time.
     FenceReverted {
         id: VolumeId,
         epoch: u64,
     },
-    /// Prepares an import into a volume whose owner has lost the data. Requires [`crate::level::NODE_LOSS`].
+    /// Prepares an import into a volume whose owner has lost the data.
     AwaitRestore {
         id: VolumeId,
         epoch: u64,
     },
-    /// Sets [`crate::model::Replica::uncompared`]. Requires [`crate::level::NODE_LOSS`].
+    /// Sets [`crate::model::Replica::uncompared`].
     SetUncompared {
         id: VolumeId,
         agent_id: AgentId,

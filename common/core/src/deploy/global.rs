@@ -2,7 +2,6 @@
 
 use super::IdSource;
 use crate::command::Command;
-use crate::level;
 use crate::model::{Agent, App, AppId, DeploymentId, Scope, State};
 use crate::scaling::was_autoscaled;
 use crate::scheduler::AgentFit;
@@ -21,7 +20,6 @@ pub fn global_instances(state: &State, app: &App) -> u32 {
 /// user has stopped stays stopped.
 pub fn scale_global(state: &State, scope: &Scope<AppId>, ids: &mut dyn IdSource) -> Vec<Command> {
     let apps = scope.keys(state.apps.keys()).into_iter().filter_map(|id| state.apps.get(id));
-    let apps = apps.filter(|_| state.supports(level::VOLUMES));
     let global = apps.filter(|record| record.app.instances > 0 && record.app.policy().is_global());
     let unlocked = global.filter(|record| {
         was_autoscaled(record) || state.deployments_touching(&record.app.id).next().is_none()

@@ -7,7 +7,6 @@
 use super::instance_sets::InstanceSets;
 use super::upgrade::Bounds;
 use super::{Moves, resize, scale};
-use crate::level;
 use crate::model::{
     ActionKind, AgentId, App, AppRecord, Deployment, ImageWait, LaunchDelay, Offer, SecretUse,
     StableVersion, State, Time, qualified_name,
@@ -39,7 +38,7 @@ pub fn needs_prefetch<'a>(
 ) -> impl Iterator<Item = NeededPrefetch<'a>> {
     let restarts =
         deployment.current_actions().iter().filter(|action| action.kind == ActionKind::Restart);
-    restarts.filter(|_| state.supports(level::PREFETCH)).filter_map(|action| {
+    restarts.filter_map(|action| {
         let record = state.apps.get(&action.app_id)?;
         let stable = match deployment.image_waits.get(&action.app_id) {
             Some(ImageWait::Pulling(stable)) => *stable,

@@ -2,7 +2,7 @@
 //! several.
 
 use super::{AgentId, App, AppId, Goal, Ineligibility, State, Task, TaskState};
-use crate::level;
+use crate::replay;
 use std::collections::BTreeMap;
 
 /// Why an agent does not meet a rule.
@@ -12,8 +12,6 @@ pub enum AffinityConflict {
     Without(AppId),
     /// The agent runs a task of this app.
     Beside(AppId),
-    /// The agent's version cannot share a network namespace between apps.
-    Unsupported,
 }
 
 impl App {
@@ -78,7 +76,7 @@ impl State {
         let apps = self
             .apps
             .values()
-            .filter(|_| self.supports(level::DOCKER_LIFECYCLE))
+            .filter(|_| self.follows(replay::DOCKER_LIFECYCLE))
             .map(|record| &*record.app);
         Affinities { state: self, apps: apps.filter(|app| app.has_affinity()).collect() }
     }
@@ -92,7 +90,7 @@ impl State {
 
     /// Returns the running task on an agent whose network namespace a task of `app` would join.
     pub(crate) fn namespace_task(&self, app: &App, agent: &AgentId) -> Option<super::TaskId> {
-        let owner = app.network_owner().filter(|_| self.supports(level::DOCKER_LIFECYCLE))?;
+        let owner = app.network_owner().filter(|_| self.follows(replay::DOCKER_LIFECYCLE))?;
         let mut tasks = self.staying_tasks(&owner);
         let found = tasks.find(|task| {
             task.agent_id == *agent
@@ -104,7 +102,7 @@ impl State {
 
     /// Returns the app that `app` follows, if that app runs, but not on this agent.
     pub(crate) fn departed_app(&self, app: &App, agent: &AgentId) -> Option<AppId> {
-        let followed = app.followed_app().filter(|_| self.supports(level::DOCKER_LIFECYCLE))?;
+        let followed = app.followed_app().filter(|_| self.follows(replay::DOCKER_LIFECYCLE))?;
         let agents: Vec<&AgentId> =
             self.staying_tasks(&followed).map(|task| &task.agent_id).collect();
         let has_departed = !agents.is_empty() && !agents.contains(&agent);
@@ -121,7 +119,7 @@ impl Affinities<'_> {
     pub fn conflicts(&self, app: &App) -> BTreeMap<AgentId, Ineligibility> {
         let state = self.state;
         let mut conflicts = BTreeMap::new();
-        if !state.supports(level::DOCKER_LIFECYCLE) {
+        if !state.follows(replay::DOCKER_LIFECYCLE) {
             return conflicts;
         }
         let has_list = !app.policy().placed_apart().is_empty();
@@ -140,18 +138,15 @@ impl Affinities<'_> {
         let joins_namespace = app.network_owner().is_some();
         for agent in state.agents.values() {
             let is_there = if joins_namespace {
-                state.namespace_task(app, &agent.id).is_some()
+                replay::DOCKER_LIFECYCLE.applies_at(agent.level)
+                    && state.namespace_task(app, &agent.id).is_some()
             } else {
                 state.staying_tasks(&followed).any(|task| task.agent_id == agent.id)
             };
-            let conflict = match is_there {
-                false => AffinityConflict::Without(followed.clone()),
-                true if joins_namespace && !agent.supports(level::DOCKER_LIFECYCLE) => {
-                    AffinityConflict::Unsupported
-                }
-                true => continue,
-            };
-            conflicts.insert(agent.id.clone(), Ineligibility::Affinity(conflict));
+            if !is_there {
+                let conflict = AffinityConflict::Without(followed.clone());
+                conflicts.insert(agent.id.clone(), Ineligibility::Affinity(conflict));
+            }
         }
         conflicts
     }

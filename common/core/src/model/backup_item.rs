@@ -97,14 +97,6 @@ impl DataItem {
             Self::Volume(_) => None,
         }
     }
-
-    /// Returns the arguments with which `bramble restore` names the item.
-    pub fn flag(&self) -> String {
-        match self {
-            Self::Volume(name) => format!("--volume {name}"),
-            Self::Path(_) => format!("--path '{}'", self.to_string().replace('\'', r"'\''")),
-        }
-    }
 }
 
 impl HostDirectory {

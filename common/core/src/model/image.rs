@@ -1,7 +1,7 @@
 //! The cluster-wide mapping from image names to digests.
 
 use super::{App, SnapshotId, State, Time, Volume, VolumeMode};
-use crate::level;
+use crate::replay;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +42,6 @@ pub struct ImageUpdate {
     pub digests: BTreeMap<String, String>,
     /// The snapshots from before the update, by volume name. The next update deletes them.
     pub snapshots: BTreeMap<String, SnapshotId>,
-    /// Requires [`crate::level::PROJECTS`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watch: Option<UpdateWatch>,
 }
@@ -94,13 +93,6 @@ impl ImageUpdates {
     }
 }
 
-impl ImageUpdate {
-    /// Returns the commands that restore the data.
-    pub fn data_commands(&self) -> impl Iterator<Item = String> {
-        self.snapshots.iter().map(|(volume, id)| format!("bramble volume rollback {volume} {id}"))
-    }
-}
-
 impl App {
     /// Whether a new image may have migrated data, so that the old one might not work with it.
     pub fn may_migrate_data(&self) -> bool {
@@ -120,7 +112,7 @@ impl State {
             // The tasks of earlier versions did not report their digest.
             let recorded = self.recorded_digest(app, &image);
             recorded
-                .map_or(self.supports(level::PROJECTS), |digest| digest != pulled)
+                .map_or(self.follows(replay::PROJECTS), |digest| digest != pulled)
                 .then_some((image, pulled))
         };
         let newer: Vec<_> = app.tagged_images().filter_map(newer).collect();
@@ -130,10 +122,10 @@ impl State {
     }
 
     /// Returns the deadline for a change that only updates images, if it can be undone safely. From
-    /// [`level::PROJECTS`] on, an [`UpdateWatch`] takes its place.
+    /// [`replay::PROJECTS`] on, an [`UpdateWatch`] takes its place.
     pub(crate) fn update_rollback_ms(&self, old: &App, new: &App) -> Option<u64> {
         let is_update = self.updated_app(old).is_some_and(|updated| updated.has_config_of(new));
-        (is_update && !new.may_migrate_data() && !self.supports(level::PROJECTS))
+        (is_update && !new.may_migrate_data() && !self.follows(replay::PROJECTS))
             .then_some(UPDATE_ROLLBACK_MS)
     }
 }

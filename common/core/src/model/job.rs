@@ -305,7 +305,7 @@ pub struct PastRun {
     pub message: String,
     /// The last task and where it ran; `None` if the run was never scheduled.
     pub last: Option<(TaskId, AgentId, String)>,
-    /// `None` before [`crate::level::EXIT_REASONS`], or if the agent did not report one.
+    /// `None` before [`crate::replay::EXIT_REASONS`], or if the agent did not report one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<crate::model::ExitReason>,
 }

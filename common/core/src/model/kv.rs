@@ -44,19 +44,11 @@ impl fmt::Display for SpaceId {
 /// Where an agent serves the key-value endpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KvSupport {
-    /// The agent's version has no endpoint.
-    #[default]
-    None,
     /// In the network namespaces of tasks.
+    #[default]
     Tasks,
     /// Also on the host's loopback interface.
     Host,
-}
-
-impl KvSupport {
-    pub fn is_none(&self) -> bool {
-        *self == Self::None
-    }
 }
 
 /// All key spaces of a cluster.

@@ -6,6 +6,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Marks the apps of a project whose local paths are bound.
+pub const LABEL_LOCAL_PATHS: &str = "bramble.local-paths";
 pub const REVISIONS_MAX: usize = 10;
 /// Maximum number of records that have neither apps nor volumes. The oldest are removed first.
 pub const UNUSED_PROJECTS_MAX: usize = 200;

@@ -5,7 +5,7 @@
 //! checks again.
 
 use super::{App, Instance, Label, Resources, State, Task, Time, VIP_PREFIX};
-use crate::level;
+use crate::replay;
 use serde::{Deserialize, Serialize};
 
 /// A resize of a running task that the agent has not confirmed yet.
@@ -64,8 +64,8 @@ impl App {
         // The containers of a pod each have their own size.
         let is_resizable = self.pod.is_none()
             && [self, previous].iter().all(|app| !app.policy().resizes_by_restart());
-        let may_keep =
-            is_resizable || (level::ROUTING_LABELS.is_in(level) && self.has_size_of(previous));
+        let may_keep = is_resizable
+            || (replay::ROUTING_LABELS.applies_at(level) && self.has_size_of(previous));
         may_keep && self.task_config(level) == previous.task_config(level)
     }
 
@@ -81,7 +81,7 @@ impl App {
             ..self.config()
         };
         app.labels.retain(|name, _| !Label::changes_in_place(name, level));
-        if level::ROUTING_LABELS.is_in(level) {
+        if replay::ROUTING_LABELS.applies_at(level) {
             let mappings =
                 app.container.iter_mut().flat_map(|container| &mut container.port_mappings);
             let containers = app.pod.iter_mut().flat_map(|pod| &mut pod.containers);

@@ -80,7 +80,7 @@ pub struct State {
     /// By name.
     #[serde(default)]
     pub secrets: BTreeMap<String, SecretRecord>,
-    /// Each agent's released volumes with their sizes, below [`crate::level::VOLUME_RECORDS`].
+    /// Each agent's released volumes with their sizes, below [`crate::replay::VOLUME_RECORDS`].
     #[serde(default)]
     #[serde(rename = "given_up")]
     pub legacy_released: BTreeMap<AgentId, BTreeMap<VolumeId, u64>>,
@@ -93,7 +93,7 @@ pub struct State {
     /// What a check for updates has found since then. It is only shown.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub checked_tags: BTreeMap<String, ImageName>,
-    /// The retained data of removed instances, below [`crate::level::VOLUME_RECORDS`].
+    /// The retained data of removed instances, below [`crate::replay::VOLUME_RECORDS`].
     #[serde(default)]
     #[serde(rename = "kept")]
     pub legacy_retained: BTreeMap<InstanceId, RetainedData>,
@@ -115,7 +115,7 @@ pub struct State {
     pub dropouts: BTreeMap<AgentId, Time>,
     #[serde(default, skip_serializing_if = "super::Overlay::is_default")]
     pub overlay: super::Overlay,
-    /// Named volumes, and from [`crate::level::VOLUMES`] on the persistent volumes of instances.
+    /// Named volumes, and from [`crate::replay::VOLUMES`] on the persistent volumes of instances.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: super::VolumeTable,
     /// The apps that stay stopped while a backup copies their bound paths.
@@ -196,6 +196,35 @@ pub struct AppRecord {
     /// The version that ran when the app was stopped, if its update was still pulling images.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_during_pull: Option<super::StableVersion>,
+    #[serde(default, skip_serializing_if = "InheritedDefaults::is_empty")]
+    pub inherited: InheritedDefaults,
+}
+
+/// The defaults that an app keeps from the release that deployed it. Its definition cannot hold them, because a
+/// change would restart its tasks. Each lapses once a definition has the label that decides it.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
+)]
+#[serde(default, rename_all = "camelCase")]
+pub struct InheritedDefaults {
+    /// A mount of Docker's socket is ignored.
+    pub without_docker_socket: bool,
+    /// The service's name resolves to its replicas, which may find each other that way.
+    pub task_addresses: bool,
+}
+
+impl InheritedDefaults {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(crate) fn follow(&mut self, app: &App) {
+        let has_label = |name| app.policy().has(name);
+        // A later mount of the socket is the user's own choice, unless the planner has set the label against it.
+        self.without_docker_socket &=
+            !has_label(super::LABEL_LIFECYCLE) && !has_label(super::LABEL_DOCKER_SOCKET);
+        self.task_addresses &= !has_label(super::LABEL_ENDPOINT_MODE);
+    }
 }
 
 /// A record in an app's audit log: a user action or an autoscaling event.

@@ -107,21 +107,6 @@ pub fn role_at(permissions: &Permissions, path: &str) -> Option<Role> {
 }
 
 impl State {
-    /// Returns why a node with this feature level cannot be a member.
-    pub fn refusal_of_level(&self, node: &str, level: u32) -> Option<String> {
-        if !crate::level::RESTRICTED_AGENTS.is_in(level) && !self.restricted.is_empty() {
-            return Some(format!(
-                "{node} must be upgraded to bramble 0.4.0, because the cluster has a restricted agent"
-            ));
-        }
-        let mut users = self.users.iter().filter(|_| !crate::level::DEPLOY_ROLE.is_in(level));
-        let (name, _) =
-            users.find(|(_, user)| user.permissions.values().any(|role| *role == Role::Deploy))?;
-        Some(format!(
-            "{node} must be upgraded to bramble 0.4.0, because the user {name} has the role deploy"
-        ))
-    }
-
     pub fn token(&self, id: &str) -> Option<&UserToken> {
         let (user, name) = id.split_once('/')?;
         self.users.get(user)?.tokens.get(name)

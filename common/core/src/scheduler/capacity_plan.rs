@@ -262,7 +262,7 @@ fn offers_from_state(state: &State) -> Vec<Offer> {
             own_ports: vec![],
             occupied_ports: vec![],
             denied: <_>::default(),
-            supports_jobs: true,
+            knows_jobs: true,
             kv: crate::model::KvSupport::Host,
             api_port: None,
             tunnels: <_>::default(),

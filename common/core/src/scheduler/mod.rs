@@ -9,6 +9,7 @@ mod devices;
 mod forecast;
 mod ports;
 mod reason;
+mod remedies;
 mod reserved;
 mod run;
 mod runtime;
@@ -296,18 +297,12 @@ fn rejection_reasons(
     if demand.reservation.is_none() || candidate.offer.vitals.trial {
         reasons.extend(runtime_obstacle(app, &candidate.offer.vitals));
     }
-    if app.policy().has_kv_endpoint() {
+    if app.policy().has_kv_endpoint()
+        && app.is_host_network()
+        && candidate.offer.kv != KvSupport::Host
+    {
         let host = candidate.offer.hostname.clone();
-        match candidate.offer.kv {
-            KvSupport::None => reasons.push(Reason::KvUnsupported { host }),
-            KvSupport::Tasks if app.is_host_network() => {
-                reasons.push(Reason::Forbidden { permission: Permission::HostKv, host });
-            }
-            KvSupport::Tasks | KvSupport::Host => {}
-        }
-    }
-    if app.id.owner().is_job() && !candidate.offer.supports_jobs {
-        reasons.push(Reason::JobsUnsupported { host: candidate.offer.hostname.clone() });
+        reasons.push(Reason::Forbidden { permission: Permission::HostKv, host });
     }
     let missing = demand.missing_secrets.iter();
     reasons.extend(missing.map(|name| Reason::SecretMissing { name: name.clone() }));
@@ -322,9 +317,6 @@ fn rejection_reasons(
         }
         Some(Ineligibility::Restricted) => reasons.push(Reason::Restricted),
         Some(Ineligibility::Leaving) => reasons.push(Reason::TaskMigrating),
-        Some(Ineligibility::NetworksUnsupported) => {
-            reasons.push(Reason::NetworksUnsupported { host: candidate.offer.hostname.clone() });
-        }
         Some(Ineligibility::AddressesExhausted { subnet }) => {
             reasons.push(Reason::AddressesExhausted { subnet: *subnet });
         }

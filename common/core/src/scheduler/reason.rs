@@ -1,8 +1,7 @@
 //! The reasons for declining an offer, based on the list in Marathon's contract, section 2.5.
 
 use crate::model::{
-    AffinityConflict, BYTES_PER_MIB, HostAlert, Ipv4Cidr, LABEL_NETWORK_OF, LABEL_PLACE_APART,
-    Permission, ROLE_ANY, VolumeConflict,
+    AffinityConflict, BYTES_PER_MIB, HostAlert, Ipv4Cidr, Permission, ROLE_ANY, VolumeConflict,
 };
 
 /// A part of a definition that only a container can provide.
@@ -96,18 +95,6 @@ pub enum Reason {
     NodeNotReady {
         alert: HostAlert,
     },
-    /// The agent runs an older version, which would restart a finished job run.
-    JobsUnsupported {
-        host: String,
-    },
-    /// The agent runs an older version, which has no key-value endpoint.
-    KvUnsupported {
-        host: String,
-    },
-    /// The agent runs an older version, which cannot isolate networks.
-    NetworksUnsupported {
-        host: String,
-    },
     /// The agent's subnet is full. `None` means that the cluster range has no subnet left for it.
     AddressesExhausted {
         subnet: Option<Ipv4Cidr>,
@@ -149,9 +136,6 @@ impl Reason {
             | Reason::Affinity { .. }
             | Reason::SecretMissing { .. }
             | Reason::DeviceMissing { .. }
-            | Reason::JobsUnsupported { .. }
-            | Reason::KvUnsupported { .. }
-            | Reason::NetworksUnsupported { .. }
             | Reason::AddressesExhausted { .. }
             | Reason::Restricted
             | Reason::TaskMigrating => "UnfulfilledConstraint",
@@ -193,9 +177,6 @@ impl Reason {
                 AffinityConflict::Without(app) => format!("{app} is not running on this node"),
                 AffinityConflict::Beside(app) => {
                     format!("{app} runs on this node, and must be kept apart")
-                }
-                AffinityConflict::Unsupported => {
-                    format!("this version of bramble does not support {LABEL_NETWORK_OF}")
                 }
             },
             Reason::NodeNotReady { alert } => alert.describe(),
@@ -239,15 +220,6 @@ impl Reason {
             Reason::DeviceMissing { id, in_use: true } => {
                 format!("device {id} is in use by another task")
             }
-            Reason::KvUnsupported { .. } => {
-                "this version of bramble does not support BRAMBLE_KV".to_string()
-            }
-            Reason::JobsUnsupported { .. } => {
-                "this version of bramble does not support jobs".to_string()
-            }
-            Reason::NetworksUnsupported { .. } => {
-                "this version of bramble does not support networks".to_string()
-            }
             Reason::AddressesExhausted { subnet: Some(subnet) } => {
                 let count = subnet.task_addresses();
                 format!("all {count} addresses of the node's subnet {subnet} are in use")
@@ -264,104 +236,12 @@ impl Reason {
             }
         }
     }
-
-    /// Suggests the smallest change that would resolve this reason.
-    pub fn suggested_fix(&self) -> String {
-        match self {
-            Reason::UnfulfilledRole { roles, .. } => {
-                let role = roles.first().map_or(ROLE_ANY, String::as_str);
-                format!("add \"{role}\" to acceptedResourceRoles, or give the agent another role")
-            }
-            Reason::UnfulfilledConstraint { rule } => {
-                format!("change or remove the constraint [{rule}]")
-            }
-            Reason::Forbidden { permission, host } if *permission != Permission::HostKv => {
-                format!("bramble settings {}=true --node {host}", permission.setting())
-            }
-            Reason::Forbidden { permission, host } => {
-                let setting = permission.setting();
-                format!(
-                    "start {host} with --{setting}, or set {setting} = true in its \
-                     bramble.toml"
-                )
-            }
-            Reason::SecretMissing { name } => format!("bramble secret create {name}"),
-            Reason::NoCorrespondingReservationFound { host } => {
-                format!(
-                    "if the app cannot run there, use `bramble volume move`. If {host} is lost, run `bramble node \
-                     replace {host} NEW`, or discard the data: DELETE the tasks with wipe=true"
-                )
-            }
-            Reason::Volume { conflict, host } => conflict.suggested_fix(host),
-            Reason::Affinity { conflict, host } => match conflict {
-                AffinityConflict::Without(app) => {
-                    format!("run {app} on {host}; see `bramble why {app}`")
-                }
-                AffinityConflict::Beside(_) => {
-                    format!("add a node, or change the label {LABEL_PLACE_APART}")
-                }
-                AffinityConflict::Unsupported => format!("update bramble on {host}"),
-            },
-            Reason::NodeNotReady { alert } => alert.remedy(),
-            Reason::NeedsContainer { .. } => {
-                "deploy it to a node that runs containers: `sudo bramble up` on a host or in a privileged container".to_string()
-            }
-            Reason::AgentMaintenance { host } => format!("bramble node undrain {host}"),
-            Reason::Restricted => "allow the app with `bramble node set NODE --run APP`".to_string(),
-Reason::TaskMigrating => "wait for the migration to finish".to_string(),
-            Reason::InsufficientCpus { need_milli, free_milli } => {
-                shortage_remedy("cpus", *need_milli, *free_milli, 1000, "")
-            }
-            Reason::InsufficientMemory { need_bytes, free_bytes } => {
-                shortage_remedy("mem", *need_bytes, *free_bytes, BYTES_PER_MIB, " MiB")
-            }
-            Reason::InsufficientDisk { need_bytes, free_bytes } => {
-                shortage_remedy("disk", *need_bytes, *free_bytes, BYTES_PER_MIB, " MiB")
-            }
-            Reason::InsufficientGpus { need: required, free } => {
-                shortage_remedy("gpus", u64::from(*required), u64::from(*free), 1, "")
-            }
-            Reason::InsufficientPorts { missing, .. } if missing.is_empty() => {
-                "request fewer host ports".to_string()
-            }
-            Reason::InsufficientPorts { node_ports, .. } if !node_ports.is_empty() => {
-                "choose another port, or start the node with a different --http (API) or \
-                 --quic (cluster)"
-                    .to_string()
-            }
-            Reason::InsufficientPorts { missing, .. } => {
-                format!("free host port {}, or request port 0 (any)", numbers(missing))
-            }
-            Reason::DeviceMissing { id, in_use: false } => format!("connect {id} to this node"),
-            Reason::DeviceMissing { .. } => {
-                "connect another device, or stop the task that uses it".to_string()
-            }
-            Reason::JobsUnsupported { host }
-            | Reason::KvUnsupported { host }
-            | Reason::NetworksUnsupported { host } => {
-                format!("update bramble on {host}")
-            }
-            Reason::AddressesExhausted { .. } => {
-                "run fewer tasks on networks, or set a larger range with `bramble settings \
-                 network-range=CIDR`"
-                    .to_string()
-            }
-            Reason::Quota { .. } => "raise the quota with `bramble role set`".to_string(),
-            Reason::FairShare { role } if role == crate::model::ROLE_ANY => {
-                "add a node, or give the app a role of its own and raise its weight with `bramble role set`".to_string()
-            }
-            Reason::FairShare { .. } => {
-                "add a node, or raise the role's weight with `bramble role set`".to_string()
-            }
-            Reason::DeclinedScarceResources => "request the scarce resource".to_string(),
-        }
-    }
 }
 
 impl VolumeConflict {
     pub fn describe(&self) -> String {
         match self {
-            Self::Unsupported => "this version of bramble does not support these volumes".into(),
+            Self::Unregistered => "the node has not connected since the upgrade".into(),
             Self::Elsewhere { volume, host } => format!("volume {volume} is on {host}"),
             Self::Split { volume, other, .. } => {
                 format!("volumes {volume} and {other} are on different nodes")
@@ -384,50 +264,14 @@ impl VolumeConflict {
             }
         }
     }
-
-    /// Suggests how to resolve the conflict on the agent `host`.
-    pub fn suggested_fix(&self, host: &str) -> String {
-        match self {
-            Self::Unsupported => format!("update bramble on {host}"),
-            Self::Elsewhere { volume, .. } => format!("bramble volume move {volume} {host}"),
-            Self::Split { volume, other_host, .. } => {
-                format!("bramble volume move {volume} {other_host}")
-            }
-            Self::Busy { volume, .. } if volume.starts_with('/') => {
-                "wait, or see bramble backup status".into()
-            }
-            Self::Busy { volume, .. } => format!("wait, or see bramble volume inspect {volume}"),
-            Self::AwaitsRestore(item) => {
-                format!("bramble restore {}, or see bramble doctor", item.flag())
-            }
-            Self::Reverted { volume } => format!("bramble volume failover {volume}"),
-            Self::Writer { .. } => "wait until its tasks have exited".into(),
-            Self::NoBtrfs { .. } => format!("install btrfs-progs and the btrfs module on {host}"),
-            Self::NoSpace { .. } => {
-                "choose a smaller size; a replicated volume reserves twice its size".into()
-            }
-            Self::Sharer { sharer } => format!("change the constraints of {sharer}"),
-        }
-    }
 }
 
-fn numbers(ports: &[u16]) -> String {
+pub(super) fn numbers(ports: &[u16]) -> String {
     ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ")
 }
 
 fn list(roles: &[String]) -> String {
     if roles.is_empty() { ROLE_ANY.to_string() } else { roles.join(", ") }
-}
-
-/// Suggests both remedies: lowering the request to the free amount, or freeing the missing amount.
-fn shortage_remedy(field: &str, required: u64, free: u64, unit: u64, suffix: &str) -> String {
-    let missing = format_rounded_up(required.saturating_sub(free), unit);
-    // Rounded down, so that the demand fits.
-    let available = format_rounded_down(free, unit);
-    if available == "0" {
-        return format!("free {missing}{suffix} {field}");
-    }
-    format!("set {field} to {available} or less, or free {missing}{suffix}")
 }
 
 fn describe_shortage(resource: &str, required: u64, free: u64, unit: u64, suffix: &str) -> String {
@@ -443,14 +287,14 @@ fn describe_shortage(resource: &str, required: u64, free: u64, unit: u64, suffix
 const NO_DECIMALS_MIN: u128 = 100;
 
 /// Formats `value / unit`, rounded up. Small values keep their decimals.
-fn format_rounded_up(value: u64, unit: u64) -> String {
+pub(super) fn format_rounded_up(value: u64, unit: u64) -> String {
     let thousandths = (u128::from(value) * 1000).div_ceil(u128::from(unit));
     let integer = thousandths.div_ceil(1000);
     if integer >= NO_DECIMALS_MIN { integer.to_string() } else { decimal(thousandths) }
 }
 
 /// Like [`format_rounded_up`], but rounds down.
-fn format_rounded_down(value: u64, unit: u64) -> String {
+pub(super) fn format_rounded_down(value: u64, unit: u64) -> String {
     let thousandths = u128::from(value) * 1000 / u128::from(unit);
     let integer = thousandths / 1000;
     if integer >= NO_DECIMALS_MIN { integer.to_string() } else { decimal(thousandths) }

@@ -227,7 +227,7 @@ fn offer(name: &str, cpus_milli: u64, mem_bytes: u64) -> Offer {
         own_ports: vec![],
         occupied_ports: vec![],
         denied: <_>::default(),
-        supports_jobs: true,
+        knows_jobs: true,
         kv: <_>::default(),
         api_port: None,
         tunnels: <_>::default(),
@@ -305,7 +305,7 @@ fn an_app_is_placed_only_on_agents_that_grant_its_permissions() {
         reason.describe(),
         "apps that use host files or devices are not allowed on this node"
     );
-    assert!(reason.suggested_fix().contains("allow-host-volumes=true"), "{reason:?}");
+    assert!(reason.remedy().to_string().contains("allow-host-volumes=true"), "{reason:?}");
 }
 
 #[test]

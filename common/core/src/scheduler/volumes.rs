@@ -1,11 +1,11 @@
 //! Decides on which agents a task can use its volumes.
 
 use super::AgentFit;
-use crate::level;
 use crate::model::{
     Agent, AgentId, App, DataItem, Goal, Ineligibility, LABEL_REPLICATION, Reservation, Resources,
     State, VolumeConflict, VolumeId, VolumeRecord, loop_file_bytes,
 };
+use crate::replay;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
@@ -52,7 +52,7 @@ pub(crate) fn storage_conflict(
     need_bytes: u64,
     free_bytes: impl FnOnce() -> u64,
 ) -> Option<VolumeConflict> {
-    let Some(storage) = &agent.storage else { return Some(VolumeConflict::Unsupported) };
+    let Some(storage) = &agent.storage else { return Some(VolumeConflict::Unregistered) };
     if let Some(reason) = storage.btrfs_missing.clone().filter(|_| needs_btrfs) {
         return Some(VolumeConflict::NoBtrfs { reason });
     }
@@ -79,7 +79,7 @@ struct VolumeNeeds<'a> {
 impl<'a> VolumeNeeds<'a> {
     /// Returns `None` if the instance has no volumes.
     fn of(state: &'a State, app: &App, reservation: Option<&Reservation>) -> Option<Self> {
-        if !state.supports(level::VOLUMES) || !(app.is_resident() || app.has_external_volumes()) {
+        if !state.follows(replay::VOLUMES) || !(app.is_resident() || app.has_external_volumes()) {
             return None;
         }
         let named = state.named_volumes_of(app);
@@ -170,7 +170,7 @@ fn paused(state: &State, app: &App) -> Option<VolumeConflict> {
 
 /// Finds a task of a removed or stopped app that may still write to a volume to which `app` writes.
 fn previous_writer(state: &State, app: &App) -> Option<VolumeConflict> {
-    let names = app.written_volumes().filter(|_| state.supports(level::VOLUME_FENCING));
+    let names = app.written_volumes();
     names.filter_map(|name| state.volume_named(name)).find_map(|(id, volume)| {
         let writes = |other: &App| other.written_volumes().any(|name| name == volume.name);
         let (instance, _) = state.tasks_mounting(id).find(|(instance, _)| {

@@ -120,7 +120,7 @@ impl Allocator {
         }
         let agents: BTreeMap<&AgentId, &Offer> = agents
             .iter()
-            .filter(|agent| agent.supports_jobs && !state.is_draining(&agent.agent_id))
+            .filter(|agent| !state.is_draining(&agent.agent_id))
             .filter(|agent| !state.is_restricted(&agent.agent_id))
             .filter(|agent| !agent.vitals.blocks_all_tasks())
             .map(|agent| (&agent.agent_id, agent))

@@ -9,11 +9,11 @@ use super::{
 use crate::command::{AppChange, GroupChange, Rejection};
 use crate::deploy;
 use crate::event::Event;
-use crate::level;
 use crate::model::{
     APP_VERSIONS_BYTES_MAX, APP_VERSIONS_MAX, App, AppId, AppRecord, Deployment, DeploymentId,
     Goal, Group, InstanceId, LaunchDelay, Plan, RollbackOf, State, Time,
 };
+use crate::replay;
 use crate::scaling::is_preemptible;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -98,7 +98,7 @@ pub(super) fn deploy_change(
     // Nothing below this point can fail.
     projects::record_failures(state, &draft);
     let is_untrusted = |id: &&AppId| {
-        state.supports(level::TRUSTED_VERSIONS)
+        state.follows(replay::TRUSTED_VERSIONS)
             && state.rollout(id).is_some_and(|rollout| !rollout.is_trusted())
     };
     let untrusted: BTreeSet<AppId> = draft.apps.keys().filter(is_untrusted).cloned().collect();
@@ -218,7 +218,7 @@ fn deployment(
         plan_draft(state.root(), draft).as_ref().map(|(plan, from, to)| (plan, from, to)),
         "omitting unrelated apps must not change the plan"
     );
-    if state.supports(crate::level::PROJECTS) {
+    if state.follows(crate::replay::PROJECTS) {
         deploy::stop_dependents_first(&mut plan, &target);
     }
     let (id, version, rollouts) = (id.clone(), draft.version, BTreeMap::new());
@@ -277,7 +277,7 @@ fn overlay<K: Ord + Clone, V: Clone>(base: &mut BTreeMap<K, V>, drafted: &BTreeM
 fn put(state: &mut State, app: Arc<App>, is_trusted: bool, events: &mut Vec<Event>) {
     let id = app.id.clone();
     let version = app.version;
-    let is_healthy = state.supports(level::HISTORY) && state.has_healthy_task(&id);
+    let is_healthy = state.follows(replay::HISTORY) && state.has_healthy_task(&id);
     let Some(record) = state.apps.get_mut(&id) else {
         return create(state, app, events);
     };
@@ -295,6 +295,7 @@ fn put(state: &mut State, app: Arc<App>, is_trusted: bool, events: &mut Vec<Even
         removed_checks = health_check_count(&record.app);
     }
     record.scaled_to_zero &= app.instances == 0;
+    record.inherited.follow(&app);
     let previous = std::mem::replace(&mut record.app, app);
     record.versions.push(previous);
     events.push(Event::AppChanged { app_id: id, version, added_checks, removed_checks });
@@ -353,7 +354,7 @@ fn prune_versions(state: &mut State, id: &AppId) {
     let used = used_versions(state, id);
     let Some(record) = state.apps.get_mut(id) else { return };
     let mut surplus = record.versions.len().saturating_sub(APP_VERSIONS_MAX as usize);
-    if surplus > 0 && level::SCALING.is_in(state.level) {
+    if surplus > 0 && replay::SCALING.applies_at(state.level) {
         // Prune scaling-only versions first, so that each configuration is retained as long as
         // possible.
         let mut newer_configs = vec![record.app.last_config_change];
@@ -377,7 +378,7 @@ fn prune_versions(state: &mut State, id: &AppId) {
         position += 1;
         position > surplus || used.contains(&app.version)
     });
-    if level::LARGE_INPUT.is_in(state.level) {
+    if replay::LARGE_INPUT.applies_at(state.level) {
         let previous = record.versions.last().map(|app| app.version);
         let needed = [previous, record.rollback_target().map(|app| app.version)];
         let mut bytes: usize = record.versions.iter().map(|app| app.size_bytes()).sum();

@@ -3,15 +3,15 @@
 //! Offers are not in the log, so each placement is revalidated against the replicated state. This
 //! prevents overcommitting even if the scheduler had stale data.
 
-use super::compat;
+use super::old_levels;
 use super::{networks, volumes};
 use crate::command::InstancePlacement;
 use crate::event::{Event, RefusedAssignment};
-use crate::level;
 use crate::model::{
     Agent, AgentId, App, Goal, HeldDevice, InstanceId, OverlayAddress, Protocol, Reservation,
     Resources, State, Task, TaskContainer, TaskId, Usage,
 };
+use crate::replay;
 use crate::scheduler;
 use ::core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,12 +121,13 @@ fn check(
             {
                 return Err(RefusedAssignment::NotReserved);
             }
-            (Some(current), Some(wanted)) if state.supports(level::VOLUMES) => {
+            (Some(current), Some(wanted)) if state.follows(replay::VOLUMES) => {
                 Some(current.extended(wanted))
             }
             (current, wanted) => current.or(wanted),
         };
-    let reservation = reservation.map(|reservation| compat::stored_reservation(state, reservation));
+    let reservation =
+        reservation.map(|reservation| old_levels::stored_reservation(state, reservation));
     if state.volume_conflicts(app, instance.reservation.as_ref()).contains_key(&agent.id) {
         return Err(RefusedAssignment::NotReserved);
     }

@@ -2,8 +2,8 @@
 
 use crate::command::{Command, Requester};
 use crate::event::Event;
-use crate::level;
 use crate::model::{AppId, AuditEntry, AuditRecord, State};
+use crate::replay;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Audit records retained per app.
@@ -18,7 +18,7 @@ pub(super) fn record_request(
     requester: &Requester,
     events: &[Event],
 ) {
-    if !state.supports(level::AUDIT_LOG) {
+    if !state.follows(replay::AUDIT_LOG) {
         return;
     }
     let mut entries: BTreeMap<AppId, AuditEntry> = BTreeMap::new();

@@ -3,11 +3,11 @@
 use super::{instances, lost_node, networks};
 use crate::command::{BackupChange, Rejection, RestoredRecord};
 use crate::event::Event;
-use crate::level;
 use crate::model::{
     BackupFailure, BackupOptions, BackupSchedule, BackupSettings, DataItem, ItemRecord, PathGrant,
     RestoreRecord, State, Time,
 };
+use crate::replay;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -148,7 +148,7 @@ fn add(state: &mut State, record: &RestoredRecord) {
             (state.now, state.overlay.since) = (state.now.max(*now), *networks_since);
         }
         RestoredRecord::Settings(settings)
-            if state.supports(level::RESTORED_SETTINGS) || state.settings.is_default() =>
+            if state.follows(replay::RESTORED_SETTINGS) || state.settings.is_default() =>
         {
             // No task is running that a new network range would stop.
             networks::put_settings(state, settings);

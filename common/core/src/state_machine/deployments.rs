@@ -3,10 +3,10 @@
 use super::rollouts;
 use crate::command::Rejection;
 use crate::event::Event;
-use crate::level;
 use crate::model::{
     ActionKind, AppId, Deployment, DeploymentAction, DeploymentId, LaunchDelay, State,
 };
+use crate::replay;
 use std::sync::Arc;
 
 /// Maximum number of concurrent deployments (Marathon's `max_running_deployments`).
@@ -30,7 +30,7 @@ pub(super) fn advance(
     if next as usize >= deployment.plan.steps.len() {
         let deployment = deployment.clone();
         state.deployments.remove(id);
-        if state.supports(level::HISTORY) {
+        if state.follows(replay::HISTORY) {
             mark_known_good(state, deployment.target.apps.keys());
         }
         return Ok(vec![Event::DeploymentFinished { id: id.clone(), deployment }]);
@@ -61,7 +61,7 @@ pub(super) fn advance(
 /// Each step costs a pass over the whole plan, so a long chain of dependencies would take quadratic
 /// time. Short plans keep all steps, because clients follow their events.
 fn empty_steps(state: &State, deployment: &Deployment) -> u32 {
-    if !state.supports(level::LARGE_INPUT) || deployment.plan.steps.len() <= REPORTED_STEPS_MAX {
+    if !state.follows(replay::LARGE_INPUT) || deployment.plan.steps.len() <= REPORTED_STEPS_MAX {
         return 0;
     }
     let is_empty = |action: &DeploymentAction| {

@@ -2,8 +2,8 @@
 
 use super::groups;
 use crate::command::{AppChange, GroupChange, Rejection};
-use crate::level;
 use crate::model::{App, AppId, Goal, GroupId, GroupRecord, Instance, State, Time};
+use crate::replay;
 use crate::services::restricted_host_ports;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -156,7 +156,7 @@ impl Draft {
             let scaling = if scaled { version } else { old.last_scaling };
             let restart = self.restarts.contains(id);
             if !app.has_config_of(old) {
-                let restores = restores || state.supports(level::HISTORY);
+                let restores = restores || state.follows(replay::HISTORY);
                 let restored = if restores { restored_config(state, app) } else { None };
                 let keeps_tasks = !restart && keeps_tasks(state, old, app);
                 let tasks = if keeps_tasks { old.tasks_since() } else { version };
@@ -211,7 +211,7 @@ fn restored_config(state: &State, app: &App) -> Option<(Time, Time)> {
         let in_use = running.filter_map(|i| record.at_version(i.assigned_version()));
         let in_use: BTreeSet<Time> = in_use.map(|version| version.last_config_change).collect();
         let versions = record.versions.iter().map(Arc::as_ref).rev();
-        let versions = versions.filter(|_| state.supports(level::HISTORY));
+        let versions = versions.filter(|_| state.follows(replay::HISTORY));
         let mut versions = versions.filter(|earlier| in_use.contains(&earlier.last_config_change));
         versions.find(|earlier| earlier.has_config_of(app))
     };

@@ -1,11 +1,11 @@
 //! Turns what happens to the instances of frameworks into status updates for their schedulers.
 
-use crate::level;
 use crate::model::{
     BYTES_PER_MIB, ExitReason, FrameworkId, FrameworkRun, Goal, Instance, InstanceId, Limit,
     MesosState, MesosStatus, Owner, ResourceLimits, State, StatusReason, StatusUpdate, Task,
     TaskState, TaskStatus,
 };
+use crate::replay;
 use std::sync::Arc;
 
 /// The number of completed tasks that are remembered for each framework.
@@ -62,7 +62,7 @@ pub(super) fn record(state: &mut State, id: &FrameworkId, task_id: &str, mut sta
 }
 
 pub(super) fn count_ended(state: &mut State, ended: MesosState) {
-    if state.supports(level::FRAMEWORK_RESULTS) {
+    if state.follows(replay::FRAMEWORK_RESULTS) {
         *state.ended_tasks.entry(ended).or_default() += 1;
     }
 }
@@ -174,7 +174,7 @@ pub(super) fn container_exited(
     report: &TaskStatus,
 ) {
     let run = state.instances.get(id).and_then(|instance| instance.owner.framework()).cloned();
-    if let Some(run) = run.filter(|_| state.supports(level::FRAMEWORK_RESULTS)) {
+    if let Some(run) = run.filter(|_| state.follows(replay::FRAMEWORK_RESULTS)) {
         for update in &report.executor_updates {
             self::report(
                 state,

@@ -65,7 +65,7 @@ fn kill(state: &mut State, id: &FrameworkId, task_id: &str, timed_out: bool) {
     let is_reported = task.status.state == MesosState::Running && framework.info.knows_killing();
     let instance = task.instance_id.clone();
     framework_tasks::stop(state, &instance);
-    if is_reported && state.supports(crate::level::FRAMEWORK_RESULTS) {
+    if is_reported && state.follows(crate::replay::FRAMEWORK_RESULTS) {
         framework_tasks::record(
             state,
             id,

@@ -4,11 +4,11 @@ use super::apps::{self, ChangeRequest};
 use super::draft::{Draft, current};
 use crate::command::{GroupChange, Rejection};
 use crate::event::Event;
-use crate::level;
 use crate::model::{
     App, AppId, GROUP_HISTORY_APPS_MAX, GROUP_HISTORY_BYTES_MAX, GROUP_VERSIONS_MAX, Group,
     GroupChangeRecord, GroupId, GroupRecord, State,
 };
+use crate::replay;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -204,7 +204,7 @@ pub(super) fn record_history(state: &mut State, draft: &Draft, changed: &BTreeSe
         dropped += 1;
     }
     state.group_history.drain(..dropped);
-    if state.supports(level::LARGE_INPUT) {
+    if state.follows(replay::LARGE_INPUT) {
         let mut bytes = 0;
         let fitting = state.group_history.iter().rev().take_while(|change| {
             bytes += change.apps.values().flatten().map(|app| app.size_bytes()).sum::<usize>();

@@ -2,8 +2,8 @@
 //! app version keeps the digest that the tag had when the version was created or first ran.
 
 use crate::event::Event;
-use crate::level;
 use crate::model::{App, AppId, AppRecord, IMAGE_NAMES_MAX, ImageName, ImageUpdates, State, Time};
+use crate::replay;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ pub(super) fn name(
         state.checked_tags.remove(name);
         let same = state.image_names.remove(name).filter(|image| image.digests == *digests);
         let by_operator = by_operator && same.as_ref().is_none_or(|image| image.by_operator);
-        let unchanged = same.filter(|_| state.supports(level::DOCKER_LIFECYCLE));
+        let unchanged = same.filter(|_| state.follows(replay::DOCKER_LIFECYCLE));
         let since = unchanged.map_or(state.now, |image| image.since);
         if !digests.is_empty() {
             state
@@ -102,7 +102,7 @@ pub(super) fn prune_first_pulls(AppRecord { app, versions, first_pulls, .. }: &m
 /// apart from in-place changes, so that scaling, restarts and rollbacks never change the code. Neither does
 /// an edit that keeps the tag.
 pub(super) fn assign_digests(state: &State, is_edit: bool, submitted: &mut Arc<App>) {
-    if !state.supports(level::DOCKER_LIFECYCLE)
+    if !state.follows(replay::DOCKER_LIFECYCLE)
         || (submitted.image_digests.is_empty() && submitted.tagged_images().next().is_none())
     {
         return;

@@ -4,11 +4,11 @@
 use super::{framework_tasks, retention, runs};
 use crate::command::Rejection;
 use crate::event::Event;
-use crate::level;
 use crate::missing::{addable, current};
 use crate::model::{
     AgentId, AppId, Goal, Instance, InstanceId, Reservation, State, Time, VolumeId,
 };
+use crate::replay;
 use std::collections::BTreeSet;
 
 /// Adds pending instances, at most as many as the app's current configuration still lacks. Parked
@@ -99,7 +99,7 @@ fn stop(state: &mut State, ids: &[InstanceId], wipe: bool) -> Vec<Event> {
             events.extend(runs::stop(state, std::slice::from_ref(id), false));
             continue;
         }
-        instance.wiped |= wipe && level::RETAINED_DATA.is_in(state.level);
+        instance.wiped |= wipe && replay::RETAINED_DATA.applies_at(state.level);
         let goal = if parks { Goal::Stopped } else { Goal::Decommissioned };
         if instance.goal == Goal::Decommissioned || instance.goal == goal {
             continue;
@@ -125,7 +125,7 @@ fn parks(state: &State, id: &InstanceId) -> bool {
         others.all(|other| other.goal == Goal::Decommissioned)
     };
     instance.reservation.is_some()
-        || (state.supports(level::DOCKER_LIFECYCLE) && record.app.restarts_in_place() && is_last())
+        || (state.follows(replay::DOCKER_LIFECYCLE) && record.app.restarts_in_place() && is_last())
 }
 
 /// Parks or removes an instance whose last task has exited and that will not be relaunched.

@@ -3,11 +3,11 @@
 use super::runs;
 use crate::command::{DueAction, DueRun, Rejection};
 use crate::event::Event;
-use crate::level;
 use crate::model::{
     ACTIVE_RUNS_MAX, App, Cause, JOBS_MAX, Job, JobName, JobRecord, ONE_OFF_JOBS_RETAINED_MAX,
     RunCounts, State, Time, Trigger,
 };
+use crate::replay;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(super) fn put(
     (next, remaining): (Option<Time>, Option<u32>),
     counts: RunCounts,
 ) -> Result<Vec<Event>, Rejection> {
-    if !state.supports(level::JOBS) {
+    if !state.follows(replay::JOBS) {
         return Err(Rejection::JobsTooEarly);
     }
     if job.trigger == Trigger::Single {
@@ -46,7 +46,7 @@ pub(super) fn put(
     Arc::make_mut(&mut job.app).version = version;
     let name = job.name.clone();
     let before =
-        existing.map(|existing| existing.job.clone()).filter(|_| state.supports(level::JOB_QUEUE));
+        existing.map(|existing| existing.job.clone()).filter(|_| state.follows(replay::JOB_QUEUE));
     let has_run = state.has_run(&name);
     match state.jobs.get_mut(&name).map(Arc::make_mut) {
         Some(record) => {
@@ -123,7 +123,7 @@ pub(super) fn remove(state: &mut State, name: &JobName) -> Result<Vec<Event>, Re
     let Some(removed) = state.jobs.remove(name) else {
         return Err(Rejection::JobUnknown(name.clone()));
     };
-    let disables = removed.job.disabled && state.supports(level::JOB_QUEUE);
+    let disables = removed.job.disabled && state.follows(replay::JOB_QUEUE);
     for record in state.jobs.values_mut() {
         let Trigger::Parents(parents) = &record.job.trigger else { continue };
         if !parents.contains(name) {
@@ -158,7 +158,7 @@ pub(super) fn start_due(state: &mut State, due_runs: &[DueRun], at: Time) -> Vec
     let mut events = Vec::new();
     for DueRun { job: name, due, action, next } in due_runs {
         let already_ran = has_run_for_due_time(state, name, *due);
-        let has_queue = state.supports(level::JOB_QUEUE);
+        let has_queue = state.follows(replay::JOB_QUEUE);
         let merged = has_queue
             && *action == DueAction::Start
             && !already_ran

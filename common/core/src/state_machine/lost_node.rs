@@ -4,8 +4,8 @@ use super::{instances, volume_owners};
 use crate::backup::repin;
 use crate::command::Rejection;
 use crate::event::Event;
-use crate::level;
 use crate::model::{Agent, AgentId, DataItem, HostDirectory, OperationKind, State, VolumeId};
+use crate::replay;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ impl Awaited {
     fn includes(self, state: &State, item: &DataItem) -> bool {
         let record = state.item_record(item);
         let is_known = record.awaits_restore || record.saved_at().is_some();
-        state.supports(level::NODE_LOSS) && (self == Self::All || is_known)
+        state.follows(replay::NODE_LOSS) && (self == Self::All || is_known)
     }
 }
 

@@ -1,12 +1,12 @@
 //! Cluster membership: bootstrap, nodes, the join token and agents.
 
-use super::compat;
 use super::lost_node;
+use super::old_levels;
 use super::{agents, drain, networks, unreachable};
 use crate::command::Rejection;
 use crate::event::Event;
-use crate::level;
 use crate::model::{Agent, AgentId, Cluster, Node, NodeId, Sealed, SealedToken, State};
+use crate::replay;
 
 pub(super) fn bootstrap(
     state: &mut State,
@@ -81,13 +81,14 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
         return Err(Rejection::NotAdmitted(agent.id.clone()));
     }
     let was_reachable = state.agents.get(&agent.id).is_none_or(|record| record.reachable);
-    let record = compat::stored_agent(state, Agent { reachable: was_reachable, ..agent.clone() });
+    let record =
+        old_levels::stored_agent(state, Agent { reachable: was_reachable, ..agent.clone() });
     let previous = state.agents.insert(agent.id.clone(), record);
     networks::allocate_subnets(state);
-    if state.supports(level::SUBNETS) {
+    if state.follows(replay::SUBNETS) {
         state.allocate_subnet(&agent.id);
     }
-    if state.supports(level::REACH) {
+    if state.follows(replay::REACH) {
         rename_tasks(state, &agent.id);
     }
     if previous.is_none() {

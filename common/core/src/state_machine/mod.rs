@@ -10,7 +10,6 @@ mod audit;
 mod backoff;
 mod backups;
 mod callbacks;
-mod compat;
 mod deployments;
 mod draft;
 mod drain;
@@ -23,7 +22,9 @@ mod instances;
 mod jobs;
 mod lost_node;
 mod membership;
+mod migrate;
 mod networks;
+mod old_levels;
 mod projects;
 mod removal;
 mod resize;
@@ -48,6 +49,7 @@ pub use apps::{preview, preview_apps};
 pub(crate) use backoff::after_failure;
 pub use callbacks::CALLBACKS_MAX;
 pub use deployments::DEPLOYMENTS_MAX;
+pub use migrate::{inherited_defaults, local_paths_of, migrate};
 pub use secrets::{SECRETS_BYTES_MAX, SECRETS_MAX};
 pub use service_ports::{SERVICE_PORT_BEGIN, SERVICE_PORT_END};
 pub use volumes::check_volume_change;
@@ -185,7 +187,10 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::Rebalance { task_id } => Ok(drain::rebalance(state, task_id)),
         Command::EndRebalance { task_ids } => Ok(drain::cancel_rebalance(state, task_ids)),
         Command::AddStable { app_id, ids } => instances::add_stable(state, app_id, ids),
-        Command::RaiseLevel { level } => compat::raise_level(state, *level),
+        Command::RaiseLevel { level } => {
+            migrate(state, *level);
+            Ok(Vec::new())
+        }
         Command::NameImages { images, by_operator } => {
             Ok(images::name(state, images, *by_operator))
         }

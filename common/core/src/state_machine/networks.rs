@@ -3,11 +3,11 @@
 use super::instances;
 use crate::command::{AppChange, Command, Rejection};
 use crate::event::Event;
-use crate::level;
 use crate::model::{
     AgentId, App, Attachment, ClusterSettings, InstanceId, Ipv4Cidr, NETWORKS_MAX, NetworkOrigin,
     NetworkRecord, NodeSubnet, OverlayAddress, State, node_prefix,
 };
+use crate::replay;
 use ::core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -73,7 +73,7 @@ pub(super) fn put_settings(state: &mut State, settings: &ClusterSettings) -> Vec
 /// Creates the networks that an applied command's definitions use for the first time, and removes
 /// the networks of Compose projects that have lost their last app.
 pub(super) fn follow(state: &mut State, command: &Command, definitions: &[Arc<App>]) {
-    if !state.supports(level::NETWORKS) {
+    if !state.follows(replay::NETWORKS) {
         return;
     }
     definitions.iter().for_each(|app| create_missing(state, app));

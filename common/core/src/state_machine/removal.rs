@@ -32,7 +32,7 @@ pub(super) fn remove_node(
     let mut events = rotate_token(state, digest, sealed)?;
     state.nodes.remove(node_id);
     // `recover` and `restore` remove a master but leave its agent.
-    let was_master = state.supports(crate::level::KEY_ROTATION)
+    let was_master = state.follows(crate::replay::KEY_ROTATION)
         && state.removed.get(node_id).is_some_and(|earlier| earlier.master);
     let removed = NodeTombstone {
         name: name.clone(),

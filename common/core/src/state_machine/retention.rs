@@ -1,17 +1,17 @@
 //! Retains the data of removed instances for a while, in case a user still needs it, and releases data.
 
-use super::compat;
-use crate::level;
+use super::old_levels;
 use crate::model::{
     AgentId, App, Goal, Instance, InstanceId, RETAINED_DISK_DIVISOR, Replica, ReplicaState,
     Reservation, RetainedData, State, Time, VolumeId, VolumeRecord,
 };
+use crate::replay;
 use std::cmp::Reverse;
 
 /// Retains or releases the data of a removed instance.
 pub(super) fn retain_or_release(state: &mut State, instance: Instance) {
     let Some(reservation) = instance.reservation else { return };
-    if instance.wiped || !state.supports(level::RETAINED_DATA) {
+    if instance.wiped || !state.follows(replay::RETAINED_DATA) {
         return release(state, reservation);
     }
     let node = state.node_of(&reservation).cloned();
@@ -26,7 +26,7 @@ pub(super) fn retain_or_release(state: &mut State, instance: Instance) {
 }
 
 pub(super) fn retain(state: &mut State, instance_id: InstanceId, data: RetainedData) {
-    if !state.supports(level::VOLUME_RECORDS) {
+    if !state.follows(replay::VOLUME_RECORDS) {
         state.legacy_retained.insert(instance_id, data);
         return;
     }
@@ -51,7 +51,9 @@ pub(super) fn release(state: &mut State, reservation: Reservation) {
         match state.volumes.get(&volume.id) {
             Some(record) if record.instance_of.is_none() => {}
             Some(_) => release_record(state, &volume.id),
-            None => compat::release_unrecorded(state, reservation.legacy_agent.as_ref(), volume),
+            None => {
+                old_levels::release_unrecorded(state, reservation.legacy_agent.as_ref(), volume)
+            }
         }
     }
 }
@@ -76,7 +78,7 @@ pub(super) fn release_orphan(state: &mut State, agent_id: AgentId, id: &VolumeId
 }
 
 fn release_copy(state: &mut State, agent_id: AgentId, id: &VolumeId, volume: &VolumeRecord) {
-    if !state.supports(level::VOLUME_RECORDS) {
+    if !state.follows(replay::VOLUME_RECORDS) {
         state
             .legacy_released
             .entry(agent_id)
@@ -102,7 +104,7 @@ pub(super) fn forget_copies(
         volume.replicas.retain(|holder, _| holder != agent_id || !is_gone(id));
         !volume.replicas.is_empty()
     });
-    compat::forget_copies(state, agent_id, is_gone);
+    old_levels::forget_copies(state, agent_id, is_gone);
 }
 
 /// Releases the retained data of an instance.
@@ -147,7 +149,7 @@ pub(super) fn revive(state: &mut State, id: &InstanceId) {
 /// Instances whose data the new app can use are parked once they stop, and later reused with their
 /// data.
 pub(super) fn inherit(state: &mut State, app: &App) {
-    if !state.supports(level::RETAINED_DATA) {
+    if !state.follows(replay::RETAINED_DATA) {
         return;
     }
     let is_usable = |r: &Reservation| state.fits(r, app) && state.is_worth_reusing(r);

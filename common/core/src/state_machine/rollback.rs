@@ -6,11 +6,11 @@ use super::audit;
 use crate::command::{AppChange, GroupChange, Rejection};
 use crate::deploy;
 use crate::event::Event;
-use crate::level;
 use crate::model::{
     App, AppId, AuditEntry, AuditRecord, Deployment, DeploymentId, GroupId, GroupRecord,
     RollbackOf, RollbackReason, RollbackRecord, RolloutKind, State, Time,
 };
+use crate::replay;
 
 /// Rolls back deployment `id` with the new deployment `deployment_id`.
 pub(super) fn roll_back(
@@ -54,8 +54,8 @@ pub(super) fn roll_back(
     };
     let (version, mut events) = apps::deploy_change(state, &request)?;
     let is_automatic =
-        matches!(reason, RollbackReason::Overdue { .. }) && state.supports(level::JOURNAL);
-    if state.supports(level::HISTORY) {
+        matches!(reason, RollbackReason::Overdue { .. }) && state.follows(replay::JOURNAL);
+    if state.follows(replay::HISTORY) {
         for (id, version) in before {
             let (at, reason) = (state.now, reason.clone());
             if let Some(record) = state.apps.get_mut(&id) {

@@ -3,11 +3,11 @@
 use crate::command::Rejection;
 use crate::deploy::review;
 use crate::event::Event;
-use crate::level;
 use crate::model::{
     ActionKind, App, AppId, AppRecord, Deployment, DeploymentId, Rollout, RolloutKind,
     RolloutPhase, State, Time,
 };
+use crate::replay;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
         None => (stable_version(state, old), old.instances),
     };
     // A change of only labels gives no instance anything to try.
-    let changes_only_labels = state.supports(level::ROUTING_LABELS)
+    let changes_only_labels = state.follows(replay::ROUTING_LABELS)
         && untrusted.is_none()
         && new.tasks_since() == old.tasks_since()
         && new.has_size_of(old);
@@ -66,7 +66,7 @@ fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
 /// Returns the rollback target for a change of `old`: `old` itself, unless it never worked and
 /// another version did.
 fn stable_version(state: &State, old: &App) -> Time {
-    let record = state.apps.get(&old.id).filter(|_| state.supports(level::HISTORY));
+    let record = state.apps.get(&old.id).filter(|_| state.follows(replay::HISTORY));
     let never_worked = |record: &&AppRecord| {
         !record.known_good.contains(&old.last_config_change) && !state.has_healthy_task(&old.id)
     };

@@ -2,11 +2,11 @@
 
 use crate::command::Rejection;
 use crate::event::Event;
-use crate::level;
 use crate::model::{NewKeys, NodeId, NodeRole, PREVIOUS_CAS_MAX, State};
+use crate::replay;
 
 pub(super) fn request(state: &mut State) -> Vec<Event> {
-    state.rotations.requests += u64::from(state.supports(level::KEY_ROTATION));
+    state.rotations.requests += u64::from(state.follows(replay::KEY_ROTATION));
     if let Some(cluster) = &mut state.cluster {
         cluster.rotation_due = true;
     }
@@ -56,7 +56,7 @@ pub(super) fn replace_keys(state: &mut State, keys: &NewKeys) -> Result<Vec<Even
     }
     let mut data_key = keys.data_key.clone();
     data_key.copies.retain(|id, _| state.nodes.contains_key(id));
-    if state.supports(level::KEY_ROTATION) {
+    if state.follows(replay::KEY_ROTATION) {
         // A master without an agent has no session, and learns of the CA from the log.
         let members = state.nodes.values().filter(|node| {
             node.role != NodeRole::Master || !data_key.copies.contains_key(&node.id)

@@ -1,15 +1,15 @@
 //! Job runs: starting them, handling task exits, and recording their history.
 
-use super::compat;
+use super::old_levels;
 use super::{backoff, instances};
 use crate::command::{Rejection, RunReport};
 use crate::event::Event;
-use crate::level;
 use crate::model::{
     ACTIVE_RUNS_MAX, App, Cause, ExitReason, FailedAttempt, Goal, Instance, InstanceId, Job,
     JobName, LaunchDelay, Outcome, Owner, PastRun, Run, RunCounts, State, TIME_LIMIT_MESSAGE, Task,
     TaskId, TaskState, TaskStatus, Time, Trigger,
 };
+use crate::replay;
 use std::sync::Arc;
 
 /// The message of a run whose node was lost.
@@ -86,7 +86,7 @@ pub(super) fn add(
     if let Some(record) = state.jobs.get_mut(name).map(Arc::make_mut) {
         record.succeeded_parents.clear();
     }
-    if state.supports(level::JOB_QUEUE) {
+    if state.follows(replay::JOB_QUEUE) {
         // Dependent jobs must wait for this run instead of starting on the success of an earlier
         // run.
         for child in state.jobs.values_mut().filter(|child| child.succeeded_parents.contains(name))
@@ -247,7 +247,7 @@ fn exit_message(task: &Task, status: &TaskStatus) -> String {
 /// Handles a run whose task has an unknown outcome: retries it if allowed, otherwise finishes it.
 pub(super) fn lost(state: &mut State, id: &InstanceId) -> Vec<Event> {
     let now = state.now;
-    let message = compat::node_lost_message(state).unwrap_or(NODE_LOST);
+    let message = old_levels::node_lost_message(state).unwrap_or(NODE_LOST);
     let Some(instance) = state.instances.get_mut(id) else { return Vec::new() };
     let task = instance.task.take();
     let Owner::Job(run) = &mut instance.owner else { return Vec::new() };
@@ -308,7 +308,7 @@ fn finish(
         processed: run.processed,
         exit_code,
         message,
-        reason: compat::stored_reason(state, reason),
+        reason: old_levels::stored_reason(state, reason),
         last: task.map(|task| (task.id.clone(), task.agent_id.clone(), task.host.clone())).or_else(
             || run.failed.clone().map(|attempt| (attempt.task_id, attempt.agent_id, attempt.host)),
         ),

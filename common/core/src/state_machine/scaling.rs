@@ -3,8 +3,8 @@
 use super::{apps, audit};
 use crate::command::{AppChange, Rejection};
 use crate::event::Event;
-use crate::level;
 use crate::model::{App, AppId, AppRecord, AuditEntry, AuditRecord, DeploymentId, State, Time};
+use crate::replay;
 use crate::scaling::{policy, was_autoscaled};
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// the app has scaled to zero, or is being rolled back.
 pub(super) fn raise_stale_instance_count(state: &State, app: &mut Arc<App>) {
     let config_changed =
-        |record: &&AppRecord| state.supports(level::JOBS) && !app.has_config_of(&record.app);
+        |record: &&AppRecord| state.follows(replay::JOBS) && !app.has_config_of(&record.app);
     let Some(record) = state.apps.get(&app.id).filter(config_changed) else { return };
     let is_rollback =
         record.at_version(app.version).is_some_and(|stored| stored.has_config_of(app));

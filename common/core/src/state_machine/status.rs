@@ -1,19 +1,19 @@
 //! Applies task status updates, and decides what happens to an instance when its task exits.
 
-use super::compat;
+use super::old_levels;
 use super::{backoff, framework_tasks, images, instances, resize, runs};
 use crate::event::Event;
-use crate::level;
 use crate::model::{
     AgentId, App, AppId, BackoffStrategy, ExitReason, Goal, HealthCheck, HealthResult, Instance,
     InstanceId, MesosState, ReadyWhen, RestartPolicy, State, Task, TaskContainer, TaskExit,
     TaskFailure, TaskId, TaskState, TaskStatus, Time,
 };
+use crate::replay;
 
 pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
     let mut events = Vec::new();
     for status in statuses {
-        let (now, status) = (state.now, compat::stored_status(state, status));
+        let (now, status) = (state.now, old_levels::stored_status(state, status));
         let status = &*status;
         // A task that is no longer in the state has already terminated. Its agent learns this from
         // its next assignment set, not from a rejection.
@@ -158,7 +158,7 @@ fn handle_exit(
     }
     record_failure(state, id, task, status, events);
     if let Some(record) = state.apps.get_mut(&app_id)
-        && level::DOCKER_LIFECYCLE.is_in(state.level)
+        && replay::DOCKER_LIFECYCLE.applies_at(state.level)
         && record.app.policy().has_docker_lifecycle()
     {
         record.last_task = Some((task.id.clone(), task.agent_id.clone()));
@@ -185,7 +185,7 @@ fn handle_exit(
             Some(ExitReason::Exited | ExitReason::Signaled | ExitReason::OutOfMemory)
         )
         && app.policy().restart() == RestartPolicy::Never
-        && state.supports(level::PROJECTS);
+        && state.follows(replay::PROJECTS);
     if has_failed_for_good {
         if let Some(instance) = state.instances.get_mut(id) {
             instance.completed = true;
@@ -205,9 +205,9 @@ fn handle_exit(
 fn completes(state: &State, app: &App) -> bool {
     // Earlier versions ignore `never`.
     let is_known = app.policy().restart() != RestartPolicy::Never
-        || state.supports(level::PROJECTS)
+        || state.follows(replay::PROJECTS)
         || app.policy().ready_when() == ReadyWhen::Completed;
-    state.supports(level::VOLUMES) && app.policy().runs_to_completion() && is_known
+    state.follows(replay::VOLUMES) && app.policy().runs_to_completion() && is_known
 }
 
 /// Delays the next launch. With `is_stable_version`, only launches of the stable version are delayed.
@@ -237,7 +237,7 @@ fn record_failure(
     status: &TaskStatus,
     events: &mut Vec<Event>,
 ) {
-    let (now, has_history) = (state.now, state.supports(level::HISTORY));
+    let (now, has_history) = (state.now, state.follows(replay::HISTORY));
     let Some(instance) = state.instances.get(id) else { return };
     // A task with goal Running is killed only by its agent, and only for failing health checks.
     let unhealthy = has_history
@@ -261,7 +261,7 @@ fn record_failure(
         at: now,
         restarts: task.restarts,
         last_output: status.last_output.clone(),
-        reason: compat::stored_reason(
+        reason: old_levels::stored_reason(
             state,
             unhealthy.then_some(ExitReason::HealthCheckFailed).or(status.reason),
         ),

@@ -2,8 +2,8 @@
 
 use crate::command::{Rejection, UserChange};
 use crate::event::Event;
-use crate::level;
 use crate::model::{Grant, GroupId, State, User, UserToken, is_login, token_id};
+use crate::replay;
 use std::collections::BTreeSet;
 
 /// Maximum number of users. `TOKENS_MAX` limits each user's API tokens and logins separately.
@@ -18,8 +18,8 @@ pub(super) fn change(
     change: &UserChange,
 ) -> Result<Vec<Event>, Rejection> {
     let (now, full) = (state.now, state.users.len() >= USERS_MAX as usize);
-    let has_logins = state.supports(level::LOGINS);
-    let has_dates = state.supports(level::CORRECTED_DATES);
+    let has_logins = state.follows(replay::LOGINS);
+    let has_dates = state.follows(replay::CORRECTED_DATES);
     let unknown = || Rejection::UserUnknown(name.to_string());
     let user = match change {
         UserChange::Remove => {
@@ -98,7 +98,7 @@ fn unknown_token(id: &str) -> Rejection {
 
 /// A new token names only its parent, which must not have been revoked during the request.
 fn ancestors_of(state: &State, token: &UserToken) -> Result<BTreeSet<String>, Rejection> {
-    let Some(id) = token.ancestors.first().filter(|_| state.supports(level::KEY_ROTATION)) else {
+    let Some(id) = token.ancestors.first().filter(|_| state.follows(replay::KEY_ROTATION)) else {
         return Ok(BTreeSet::new());
     };
     let parent = state.token(id).ok_or_else(|| unknown_token(id))?;

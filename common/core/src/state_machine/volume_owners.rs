@@ -3,14 +3,14 @@
 //! Ownership changes only here, in the log, and always starts a new epoch. An operation that fails
 //! or is cancelled therefore leaves the volume with its previous owner.
 
-use super::{compat, instances, status};
+use super::{instances, old_levels, status};
 use crate::command::{FoundVolume, VolumeRejection};
 use crate::event::Event;
-use crate::level;
 use crate::model::{
     AgentId, AppId, InstanceId, OperationKind, Replica, ReplicaState, State, TaskState, TaskStatus,
     Time, VolumeFormat, VolumeId, VolumeOperation,
 };
+use crate::replay;
 use crate::volumes::check_move;
 use std::collections::BTreeSet;
 
@@ -125,7 +125,7 @@ fn change_owner(state: &mut State, id: &VolumeId, to: &AgentId, previous: Replic
     volume.epoch += 1;
     volume.is_reverted = false;
     volume.provisioned = true;
-    compat::follow_owner(state, id, to);
+    old_levels::follow_owner(state, id, to);
 }
 
 /// Ends the tasks that mount a volume without waiting for their agent, which kills them when it
@@ -188,7 +188,7 @@ pub(super) fn fail_over(
     let group: Vec<VolumeId> = group.cloned().collect();
     let reason = format!("its volume failed over to {}", state.agent_name(to));
     let mut events = Vec::from_iter(group.iter().flat_map(|id| seize(state, id, to, &reason)));
-    if state.supports(level::NODE_LOSS) {
+    if state.follows(replay::NODE_LOSS) {
         events.extend(
             group
                 .into_iter()

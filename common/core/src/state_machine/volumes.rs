@@ -1,14 +1,14 @@
 //! Creates, changes and removes volumes, and attaches them to tasks.
 
-use super::{compat, instances, retention, volume_owners};
+use super::{instances, old_levels, retention, volume_owners};
 use crate::command::{NewVolume, VolumeChange, VolumeRejection};
 use crate::event::Event;
-use crate::level;
 use crate::model::{
     AgentId, App, FAILOVER_VOTERS_MIN, GroupId, InstanceId, LABEL_PROJECT, NodeRole, OperationKind,
     Replica, ReplicaState, Replication, Reservation, State, Task, VOLUMES_MAX, VolumeFormat,
     VolumeId, VolumeOperation, VolumeRecord,
 };
+use crate::replay;
 use crate::volumes::check_storage;
 use std::sync::Arc;
 
@@ -171,7 +171,7 @@ fn remove(state: &mut State, id: &VolumeId, force: bool) -> Outcome {
     if volume.instance_of.is_none() {
         state.volumes.update(id, |volume| volume.retention = None);
         for reservation in
-            compat::reservations_mut(state).filter(|reservation| reservation.volumes.len() > 1)
+            old_levels::reservations_mut(state).filter(|reservation| reservation.volumes.len() > 1)
         {
             reservation.volumes.retain(|volume| volume.id != *id);
         }
@@ -216,7 +216,7 @@ fn set_replica(
 /// Creates the named volumes that definitions use for the first time, and applies their replication
 /// labels.
 pub(super) fn follow(state: &mut State, definitions: &[Arc<App>]) {
-    if !state.supports(level::VOLUMES) {
+    if !state.follows(replay::VOLUMES) {
         return;
     }
     for app in definitions.iter().filter(|app| app.has_local_data()) {
@@ -280,7 +280,7 @@ pub(super) fn attach(
     task: &mut Task,
 ) {
     let app = state.instances.get(instance_id).and_then(|instance| state.app_to_place(instance));
-    let has_volumes = |app: &&App| state.supports(level::VOLUMES) && app.has_local_data();
+    let has_volumes = |app: &&App| state.follows(replay::VOLUMES) && app.has_local_data();
     let Some(app) = app.filter(has_volumes).cloned() else { return };
     create_missing(state, &app);
     let replication = app.policy().replication();

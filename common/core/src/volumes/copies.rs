@@ -71,10 +71,6 @@ pub fn copies<'a>(
     let found = others.filter_map(|agent_id| {
         let report = report_of(reports, agent_id, id)?;
         let data = report.data.filter(|_| report.fault != Some(VolumeFault::Unusable))?;
-        // An earlier version cannot promote the snapshot of a directory.
-        if !data.primary && data.format == VolumeFormat::Directory && !report.verifies {
-            return None;
-        }
         let snapshot = if data.primary { None } else { Some(newest_copy(&report.snapshots)?) };
         Some(VolumeCopy { agent_id, data, snapshot, is_corrupt: report.fault.is_some() })
     });

@@ -21,7 +21,7 @@ pub(crate) fn check_storage(
     let free_bytes = || free_resources(state).get(agent_id).map_or(0, |free| free.disk_bytes);
     match storage_conflict(agent, volume.needs_btrfs(), need_bytes, free_bytes) {
         Some(conflict) => {
-            Err(reject(format!("{}; {}", conflict.describe(), conflict.suggested_fix(&agent.name))))
+            Err(reject(format!("{}; {}", conflict.describe(), conflict.remedy(&agent.name))))
         }
         None => Ok(()),
     }
@@ -111,7 +111,10 @@ impl<'a> Relocation<'a> {
 }
 
 /// Checks a move, and returns the volumes that it includes.
-pub(crate) fn check_move<'a>(
+///
+/// # Errors
+/// The volume cannot move now, or not to that node.
+pub fn check_move<'a>(
     state: &'a State,
     id: &'a VolumeId,
     to: &AgentId,

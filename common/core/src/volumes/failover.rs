@@ -6,7 +6,6 @@
 
 use super::{Observations, report_of};
 use crate::command::VolumeChange;
-use crate::level;
 use crate::model::{
     AgentId, FAILOVER_VOTERS_MIN, OperationKind, ReplicaState, Snapshot, State, VolumeId,
     VolumeOperation, VolumeRecord, VolumeReports, newest_scheduled,
@@ -109,7 +108,7 @@ pub(crate) fn automatic(
     let unreachable_since = state.unreachable_since.get(owner).copied();
     let waited_ms = match unreachable_since {
         Some(_) => seen.unreachable_ms.get(owner).copied().max(silent_ms(id, owner, seen))?,
-        None => seen.failing_for(id, owner).filter(|_| state.supports(level::VOLUME_FENCING))?,
+        None => seen.failing_for(id, owner)?,
     };
     if waited_ms < volume.failover_after_ms()? {
         return None;

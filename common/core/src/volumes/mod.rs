@@ -15,8 +15,8 @@ mod reversion;
 
 pub(crate) use copies::substitutes;
 pub use copies::{VolumeCopy, copies, orphans, orphans_named, rejoined_owner};
-pub use destination::best_destination;
-pub(crate) use destination::{check_move, check_storage};
+pub(crate) use destination::check_storage;
+pub use destination::{best_destination, check_move};
 pub use evacuation::{Evacuation, evacuations, move_to_retry};
 pub use failover::{FAILOVER_POLL_MS, failover_blocker};
 pub(crate) use failover::{NO_COPY, automatic as automatic_failover};
@@ -219,10 +219,8 @@ pub fn reconcile(
         if has_data && !volume.provisioned {
             changes.push(VolumeChange::Provisioned { id: id.clone() });
         }
-        if state.supports(crate::level::NODE_LOSS) {
-            changes.extend(reversion::changes(id, volume, seen.reports));
-            changes.extend(replicas::returned_owners(state, id, volume, seen.reports));
-        }
+        changes.extend(reversion::changes(id, volume, seen.reports));
+        changes.extend(replicas::returned_owners(state, id, volume, seen.reports));
         changes.extend(replicas::state_changes(id, volume, seen.reports));
         if let Some(operation) =
             volume.operation.as_ref().filter(|operation| operations.insert(operation.id))
@@ -323,13 +321,11 @@ fn is_verified(id: &VolumeId, volume: &VolumeRecord, reports: &VolumeReports) ->
     let Some(to) = volume.moving_to().filter(|_| volume.format == VolumeFormat::Btrfs) else {
         return true;
     };
-    // An owner of an earlier version does not repeat the preparation.
     let is_replica = volume.active_replicas().any(|(replica, _)| replica == to)
-        && volume.owner_report(reports, id).is_some_and(|owner| owner.verifies);
+        && volume.owner_report(reports, id).is_some();
     let operation = volume.operation.as_ref().map(|operation| operation.id);
     volume.report_from(reports, to, id).is_some_and(|report| {
-        !report.verifies
-            || (report.verified == operation && (report.fault.is_none() || !is_replica))
+        report.verified == operation && (report.fault.is_none() || !is_replica)
     })
 }
 

@@ -3,8 +3,8 @@
 use super::{copies, report_of, substitutes};
 use crate::command::{FoundVolume, VolumeChange};
 use crate::model::{
-    AgentId, BYTES_PER_MIB, GROWN_FILE_BYTES_MIN, OperationKind, SnapshotId, State, VolumeId,
-    VolumeOperation, VolumeRecord, VolumeReports, loop_file_bytes,
+    AgentId, OperationKind, SnapshotId, State, VolumeId, VolumeOperation, VolumeRecord,
+    VolumeReports,
 };
 
 /// Returns the change that makes the copy on `node`, or else the best copy, the primary.
@@ -94,7 +94,6 @@ pub fn nodes_to_grow(
     state: &State,
     reports: &VolumeReports,
     (id, volume): (&VolumeId, &VolumeRecord),
-    size_bytes: u64,
 ) -> Result<Vec<AgentId>, (AgentId, String)> {
     if let Some(owner) =
         volume.silent_owner(state, reports, id).filter(|owner| state.is_reachable(owner))
@@ -104,15 +103,8 @@ pub fn nodes_to_grow(
     let mut nodes = Vec::new();
     for node in volume.active_replicas().map(|(node, _)| node).chain(&volume.node) {
         let report = volume.report_from(reports, node, id).filter(|report| report.data.is_some());
-        match report.map(|report| report.grows_on_request) {
-            Some(true) => nodes.push(node.clone()),
-            // An earlier version stops serving the volume when the kernel rejects the size.
-            Some(false) if loop_file_bytes(size_bytes) < GROWN_FILE_BYTES_MIN => {
-                let mib = GROWN_FILE_BYTES_MIN / 2 / BYTES_PER_MIB;
-                let advice = format!("update bramble there first, or choose at least {mib}M");
-                return Err((node.clone(), advice));
-            }
-            _ => {}
+        if report.is_some() {
+            nodes.push(node.clone());
         }
     }
     Ok(nodes)

@@ -63,7 +63,7 @@ fn a_drained_agent_rejects_tasks_with_a_reason() {
     cluster.settle();
     let reasons = cluster.place().refused[0].per_agent[0].1.clone();
     assert_eq!(reasons[0].as_str(), "AgentMaintenance");
-    assert_eq!(reasons[0].suggested_fix(), "bramble node undrain n1");
+    assert_eq!(reasons[0].remedy().to_string(), "bramble node undrain n1");
     // The scheduler may have chosen the agent before it was drained.
     let instance_id = cluster.instances("/a")[0].id.clone();
     let placed = InstancePlacement {

@@ -1,7 +1,6 @@
 //! Tests of jobs: scheduling, run outcomes and dependencies.
 
 use crate::harness::{TestCluster, agent, app};
-use bramble_core::alerts::{AlertKind, AlertSubject, derived_alerts};
 use bramble_core::command::{Command, Rejection, RunReport};
 use bramble_core::jobs;
 use bramble_core::model::*;
@@ -307,32 +306,6 @@ fn a_run_that_takes_too_long_is_stopped_and_has_failed() {
     let run = &cluster.state.jobs[&name("a")].runs[0];
     assert_eq!(run.outcome, Outcome::Failed);
     assert!(run.message.contains("maxCompletionTime"), "{}", run.message);
-}
-
-#[test]
-fn agents_without_job_support_get_no_runs() {
-    let mut cluster = new_cluster();
-    put(&mut cluster, hourly("a")).expect("job is created");
-    cluster.must(Command::RunJob { name: name("a"), app: None });
-    let offers: Vec<Offer> =
-        cluster.offers().into_iter().map(|offer| Offer { supports_jobs: false, ..offer }).collect();
-    let demands = cluster.state.demands(Time(cluster.clock));
-    let placement = bramble_core::scheduler::place(&offers, &demands, &Default::default());
-    assert!(placement.decisions.is_empty());
-    assert!(placement.refused[0].per_agent[0].1[0].describe().contains("does not support jobs"));
-
-    let alerts_at = |now: u64| {
-        let mut alerts = derived_alerts(&cluster.state, &offers, Time(now).into());
-        alerts.retain(|alert| !matches!(alert.subject, AlertSubject::Node { .. }));
-        alerts
-    };
-    assert_eq!(alerts_at(cluster.clock + 59_000), []);
-    let alerts = alerts_at(cluster.clock + 61_000);
-    assert_eq!(alerts.len(), 1);
-    assert_eq!(
-        (&alerts[0].subject, alerts[0].kind),
-        (&AlertSubject::Job(name("a")), AlertKind::JobPending)
-    );
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::harness::{TestCluster, app, pod};
 use crate::networks::{cluster_of, deploy, on, with_port};
-use bramble_core::level::{LEVEL, ROUTING_LABELS};
+use bramble_core::level::LEVEL;
 use bramble_core::model::*;
 
 fn labelled(mut app: App, name: &str, value: &str) -> App {
@@ -41,7 +41,7 @@ fn policy_labels_change_in_place_from_their_feature_level() {
         ] {
             let after = labelled(before.clone(), name, value);
             assert!(!restarts(LEVEL, before.clone(), after.clone()), "{name}");
-            assert!(restarts(ROUTING_LABELS.first_level() - 1, before.clone(), after), "{name}");
+            assert!(restarts(10, before.clone(), after), "{name}");
         }
     }
 }

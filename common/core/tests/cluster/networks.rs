@@ -2,7 +2,6 @@
 
 use crate::harness::{TestCluster, agent, app, node, resident};
 use bramble_core::command::{AppChange, Command, Rejection};
-use bramble_core::level;
 use bramble_core::model::LABEL_PROJECT;
 use bramble_core::model::*;
 use bramble_core::scheduler::Reason;
@@ -184,14 +183,14 @@ fn the_networks_of_a_project_go_with_their_last_app() {
 #[test]
 fn an_app_from_before_networks_stays_on_the_bridge_until_it_is_redeployed() {
     let mut cluster = TestCluster::empty();
-    cluster.must(Command::RaiseLevel { level: level::NETWORKS.first_level() - 1 });
+    cluster.must(Command::RaiseLevel { level: 6 });
     cluster.must(Command::AdmitNode { node: node("n0") });
     cluster.must(Command::RegisterAgent { agent: peer(0) });
     for id in ["/changed", "/restarted"] {
         deploy(&mut cluster, on("back", app(id, 1)));
     }
     assert!(cluster.state.overlay.is_default(), "an older master would drop these fields");
-    cluster.must(Command::RaiseLevel { level: level::NETWORKS.first_level() });
+    cluster.must(Command::RaiseLevel { level: 7 });
     cluster.must(Command::RegisterAgent { agent: peer(0) });
     deploy(&mut cluster, on("back", app("/changed", 2)));
     assert_eq!((networks(&cluster).len(), cluster.state.task_addresses().len()), (0, 0));
@@ -228,8 +227,8 @@ fn addresses_are_unique_and_return_to_their_instance() {
 }
 
 #[test]
-fn a_full_subnet_and_an_old_agent_hold_back_only_tasks_on_networks() {
-    let mut cluster = TestCluster::with(vec![peer(0), agent("old", 64_000, 65_536)]);
+fn a_full_subnet_holds_back_only_tasks_on_networks() {
+    let mut cluster = TestCluster::with(vec![peer(0)]);
     set_range(&mut cluster, "10.64.0.0/24");
     deploy(&mut cluster, on("back", app("/full", 13)));
     cluster.create(on("back", app("/late", 1)));
@@ -240,7 +239,7 @@ fn a_full_subnet_and_an_old_agent_hold_back_only_tasks_on_networks() {
     let reasons: Vec<_> =
         placement.refused[0].per_agent.iter().map(|(_, all)| all.clone()).collect();
     let full = Reason::AddressesExhausted { subnet: Some(cidr("10.64.0.0/28")) };
-    assert_eq!(reasons, [vec![full], vec![Reason::NetworksUnsupported { host: "old".into() }]]);
+    assert_eq!(reasons, [vec![full]]);
     deploy(&mut cluster, on("back", app("/full", 12)));
     assert_eq!((addresses(&cluster, "/late").len(), cluster.state.task_addresses().len()), (1, 13));
 }

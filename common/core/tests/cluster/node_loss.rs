@@ -209,7 +209,9 @@ fn the_removal_of_a_new_node_is_advised_only_while_the_old_one_is_connected() {
     let advised = |offers: &[Offer]| {
         let alerts = derived_alerts(&cluster.state, offers, Time(cluster.clock).into());
         ["new", "a"].map(|id| {
-            alerts.iter().any(|alert| alert.remedy.contains(&format!("`bramble node rm {id}`")))
+            alerts
+                .iter()
+                .any(|alert| alert.remedy.to_string().contains(&format!("`bramble node rm {id}`")))
         })
     };
     let mut offers = cluster.offers();

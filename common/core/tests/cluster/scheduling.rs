@@ -28,7 +28,7 @@ fn offer() -> impl Strategy<Value = Offer> {
             own_ports: vec![],
             occupied_ports: vec![],
             denied: <_>::default(),
-            supports_jobs: true,
+            knows_jobs: true,
             kv: <_>::default(),
             api_port: None,
             tunnels: <_>::default(),

@@ -225,15 +225,14 @@ fn the_owners_rejoined_disk_outranks_a_replica_that_is_absent() {
 fn a_directory_from_before_the_conversion_is_promoted_only_by_name() {
     let cluster = replicated(None);
     let (id, volume, node) = (id(&cluster), record(&cluster), AgentId::new("n3"));
-    let fail_over = |verifies, node_name| {
-        let mut old = VolumeReport { verifies, ..report(None) };
+    let fail_over = |node_name| {
+        let mut old = report(None);
         old.data.as_mut().expect("the report has data").format = VolumeFormat::Directory;
         let reports = [(node.clone(), [(id.clone(), old)].into())].into();
         manual_failover(&cluster.state, &reports, (&id, volume), node_name, true)
     };
-    assert!(fail_over(true, None).is_err_and(|error| error.contains("no complete copy")));
-    assert!(matches!(fail_over(true, Some(&node)), Ok(VolumeChange::Adopt { .. })));
-    assert!(fail_over(false, Some(&node)).is_err(), "an earlier version cannot promote it");
+    assert!(fail_over(None).is_err_and(|error| error.contains("no complete copy")));
+    assert!(matches!(fail_over(Some(&node)), Ok(VolumeChange::Adopt { .. })));
 }
 
 #[test]

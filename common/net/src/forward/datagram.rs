@@ -30,14 +30,6 @@ pub struct WildcardUdpSocket {
 }
 
 impl WildcardUdpSocket {
-    /// Binds `port` on every IPv4 address; 0 selects an ephemeral port.
-    ///
-    /// # Errors
-    /// When the port is in use.
-    pub fn bind(port: u16) -> io::Result<WildcardUdpSocket> {
-        Self::bind_ipv4(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port))
-    }
-
     /// Binds one IPv4 address, or all of them if it is unspecified.
     ///
     /// # Errors
@@ -155,7 +147,11 @@ mod tests {
     #[tokio::test]
     async fn replies_come_from_the_destination_address_of_the_request() {
         for (server, source, destination) in [
-            (WildcardUdpSocket::bind(0), "127.0.0.1", "127.0.0.7"),
+            (
+                WildcardUdpSocket::bind_ipv4(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0)),
+                "127.0.0.1",
+                "127.0.0.7",
+            ),
             (WildcardUdpSocket::bind_ipv6(0), "::1", "::1"),
         ] {
             let server = server.expect("binds");

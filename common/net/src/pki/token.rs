@@ -9,6 +9,7 @@ use rand::rngs::SysRng;
 use sha2::{Digest, Sha256};
 use std::fmt;
 use std::str::FromStr;
+use subtle::ConstantTimeEq;
 use thiserror::Error;
 
 const PREFIX: &str = "BRAMBLE-1-";
@@ -78,7 +79,7 @@ impl JoinToken {
 
     /// Returns whether a stored digest matches this token's secret, in constant time.
     pub fn matches(&self, secret_sha256: &str) -> bool {
-        constant_time_eq(self.secret_sha256().as_bytes(), secret_sha256.as_bytes())
+        self.secret_sha256().as_bytes().ct_eq(secret_sha256.as_bytes()).into()
     }
 
     fn checksum(&self) -> [u8; CHECKSUM_BYTES] {
@@ -105,16 +106,9 @@ pub(crate) fn secret_digest(secret: &[u8]) -> String {
     hex::encode(Sha256::digest(secret))
 }
 
-/// Compares in constant time.
-fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
-    let difference = a.iter().zip(b).fold(0, |acc, (x, y)| std::hint::black_box(acc | (x ^ y)));
-    a.len() == b.len() && difference == 0
-}
-
 impl PartialEq for JoinToken {
     fn eq(&self, other: &JoinToken) -> bool {
-        constant_time_eq(&self.ca_sha256, &other.ca_sha256)
-            & constant_time_eq(&self.secret, &other.secret)
+        (self.ca_sha256.ct_eq(&other.ca_sha256) & self.secret.ct_eq(&other.secret)).into()
     }
 }
 

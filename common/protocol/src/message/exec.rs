@@ -41,7 +41,7 @@ pub enum ExecInput {
         rows: u16,
         columns: u16,
     },
-    /// Like `Stdin`, but as a byte string, which is much faster than an array. Earlier versions cannot read it.
+    /// Like `Stdin`, but as a byte string, which is much faster than an array.
     Bulk(#[serde(with = "crate::codec::octets")] Vec<u8>),
 }
 
@@ -53,6 +53,6 @@ pub enum ExecOutput {
     Exited(i32),
     /// Last frame: the command could not be started.
     Failed(String),
-    /// Like `Stdout`, but as a byte string. An empty one comes first, and permits [`ExecInput::Bulk`].
+    /// Like `Stdout`, but as a byte string.
     Bulk(#[serde(with = "crate::codec::octets")] Vec<u8>),
 }

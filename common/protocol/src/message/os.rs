@@ -18,7 +18,6 @@ pub enum OsRequest {
     },
     /// Makes the running slot the default.
     Confirm,
-    /// Older agents do not support this request or the following ones.
     Reboot,
     ShutDown,
     /// Reads the end of the logs, or with `saved` those of the last failure and the last shutdown.

@@ -55,7 +55,7 @@ pub struct AgentView {
     /// The highest feature level that the agent and all masters support; 0 for levels below 11.
     #[serde(default)]
     pub feature_level: u32,
-    /// The version of bramble; absent while the agent is disconnected, and before 0.4.0.
+    /// The version of bramble; absent while the agent is disconnected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
 }

@@ -89,9 +89,6 @@ pub struct RestoreView {
     pub pending_directories: Vec<HostDirectory>,
     /// Describes the host directories that cannot be restored.
     pub missing: Vec<String>,
-    /// Whether apps wait for the host directories, which are then restored after the state.
-    #[serde(default)]
-    pub paths_wait: bool,
     pub has_schedule: bool,
     pub warnings: Vec<String>,
 }

@@ -1,6 +1,7 @@
 //! HTTPS certificates and their CA.
 
 use bramble_core::alerts::{Alert, AlertKind, AlertSubject};
+use bramble_core::remedy::Remedy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -36,12 +37,17 @@ pub struct HostCertificate {
     /// The suggested fix. Absent if `problem` needs no action.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
+    #[serde(default, skip_serializing_if = "Remedy::is_empty")]
+    pub steps: Remedy,
 }
 
 impl HostCertificate {
     /// Returns the alert for a problem that needs action.
     pub fn alert(&self) -> Option<Alert> {
-        let (what, remedy) = (self.problem.as_ref()?, self.remedy.as_ref()?);
-        Some(AlertSubject::Host(self.host.clone()).alert(AlertKind::Certificate, what, remedy))
+        let what = self.problem.as_ref()?;
+        let subject = AlertSubject::Host(self.host.clone());
+        self.remedy
+            .is_some()
+            .then(|| subject.alert(AlertKind::Certificate, what, self.steps.clone()))
     }
 }

@@ -1,6 +1,7 @@
 //! Networks, and the tunnels between nodes.
 
 use bramble_core::model::{TunnelDevice, TunnelState};
+use bramble_core::remedy::Remedy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -87,9 +88,9 @@ pub struct NewNetwork {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Tunnels {
-    /// Whether the cluster's feature level and every agent support networks.
+    /// Always true. The previous release's CLI would otherwise deploy without networks.
     pub supported: bool,
-    /// Whether networks are supported and `problems` is empty.
+    /// Whether `problems` is empty.
     pub ok: bool,
     /// The cluster range; `None` until it is first needed.
     pub range: Option<String>,
@@ -108,13 +109,13 @@ pub struct TunnelProblem {
     pub node: String,
     pub message: String,
     pub fix: String,
+    #[serde(skip_serializing_if = "Remedy::is_empty")]
+    pub steps: Remedy,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TunnelProblemKind {
-    /// The node or the cluster runs a version without networks.
-    Unsupported,
     Unreachable,
     /// The node has no subnet, or its subnet is full.
     AddressesExhausted,

@@ -1,6 +1,7 @@
 //! The cost of losing a node, and its replacement.
 
 use bramble_core::model::DataItem;
+use bramble_core::remedy::Remedy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,8 @@ pub struct AppLossView {
     pub moves_to: Vec<String>,
     pub message: String,
     pub remedy: Option<String>,
+    #[serde(default, skip_serializing_if = "Remedy::is_empty")]
+    pub steps: Remedy,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -48,6 +51,8 @@ pub struct DataLossView {
     pub directory: Option<String>,
     pub message: String,
     pub remedy: Option<String>,
+    #[serde(default, skip_serializing_if = "Remedy::is_empty")]
+    pub steps: Remedy,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -1,6 +1,7 @@
 //! Cluster membership, and the identity and system image of each node.
 
 use crate::message::OsSlots;
+use bramble_core::remedy::Operation;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +12,6 @@ use serde::{Deserialize, Serialize};
 pub struct LocalNode {
     pub id: String,
     pub name: String,
-    /// This field and the uptime are absent before version 0.2.0.
     pub version: Option<String>,
     pub uptime_seconds: Option<u64>,
 }
@@ -63,8 +63,9 @@ impl MasterView {
         Self::needed_for_quorum(masters, id).then(|| {
             format!(
                 "{0} is unreachable, so restarting this node would lose quorum. Bring it back, or \
-                 remove it permanently with `bramble node rm {0}`",
-                unreachable.name
+                 remove it permanently with `{1}`",
+                unreachable.name,
+                Operation::remove_node(&unreachable.name)
             )
         })
     }

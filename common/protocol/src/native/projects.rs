@@ -12,14 +12,16 @@ pub const SOURCE_BYTES_MAX: usize = 512 << 10;
 
 /// Response to `GET /v1/bramble/projects`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, rename_all = "camelCase")]
+#[serde(rename_all = "camelCase")]
 pub struct Projects {
-    /// False until all masters are upgraded.
+    /// Always true. The previous release's CLI would otherwise deploy without a record.
     pub supported: bool,
     /// By the name of each project's group.
     pub projects: BTreeMap<String, ProjectView>,
     /// The `basis` of a deployment to each top-level group. It is empty for other names.
     pub bases: BTreeMap<String, String>,
+    /// The apps that keep defaults from an earlier release, by ID.
+    pub inherited: BTreeMap<String, bramble_core::model::InheritedDefaults>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -2,6 +2,7 @@
 
 use super::agents::AgentView;
 use bramble_core::alerts::{Alert, AlertKind, AlertScope};
+use bramble_core::remedy::Remedy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -16,7 +17,7 @@ pub struct Status {
     pub node: String,
     /// Version of bramble.
     pub version: String,
-    /// The cluster's feature level; 0 if the responding node is too old to report it.
+    /// The cluster's feature level.
     #[serde(default)]
     pub feature_level: u32,
     /// `host:port` of the leader's API; `None` while there is none.
@@ -26,7 +27,7 @@ pub struct Status {
     /// The floating cluster address, if one is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_address: Option<String>,
-    /// The date that schedules, tokens and certificates follow, from 0.4.0 on.
+    /// The date that schedules, tokens and certificates follow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub date: Option<String>,
     pub uptime_seconds: u64,
@@ -58,9 +59,15 @@ pub struct AlertView {
     pub what: String,
     /// The suggested fix.
     pub remedy: String,
+    /// The same fix, with its operations.
+    #[serde(default, skip_serializing_if = "Remedy::is_empty")]
+    pub steps: Remedy,
 }
 
 impl AlertView {
+    pub fn new(kind: &str, subject: String, what: String, steps: Remedy) -> Self {
+        Self { kind: kind.into(), subject, what, remedy: steps.to_string(), steps }
+    }
     /// Returns the scope of the alert's kind. An unknown kind counts as a problem of the cluster.
     pub fn scope(&self) -> AlertScope {
         AlertKind::named(&self.kind).map_or(AlertScope::Cluster, AlertKind::scope)
@@ -76,7 +83,7 @@ impl fmt::Display for AlertView {
 
 impl From<Alert> for AlertView {
     fn from(Alert { subject, kind, what, remedy }: Alert) -> Self {
-        Self { kind: kind.name().into(), subject: subject.name().into(), what, remedy }
+        Self::new(kind.name(), subject.name().into(), what, remedy)
     }
 }
 

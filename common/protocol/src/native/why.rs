@@ -1,6 +1,7 @@
 //! Placement forecasts, and diagnostics for apps that are not in their desired state.
 
 use bramble_core::model::ExitReason;
+use bramble_core::remedy::Remedy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +48,8 @@ pub struct ReasonView {
     pub missing: String,
     /// The smallest change that would remove this obstacle.
     pub change: String,
+    #[serde(default, skip_serializing_if = "Remedy::is_empty")]
+    pub steps: Remedy,
 }
 
 /// `GET /v1/bramble/why/{app}`: why an app does not run as defined.

@@ -54,3 +54,24 @@ impl Content for Tar {
         Some(json!({"application/x-tar": {"schema": {"type": "string", "format": "binary"}}}))
     }
 }
+
+/// A body that is not one JSON value.
+pub trait MediaType {
+    const NAME: &'static str;
+}
+
+impl<T> MediaType for Lines<T> {
+    const NAME: &'static str = "application/x-ndjson";
+}
+
+impl MediaType for Text {
+    const NAME: &'static str = "text/plain; charset=utf-8";
+}
+
+impl MediaType for Binary {
+    const NAME: &'static str = "application/octet-stream";
+}
+
+impl MediaType for Tar {
+    const NAME: &'static str = "application/x-tar";
+}

@@ -3,16 +3,16 @@
 //! ```text
 //! "/path/{name}" (name) ServedBy[, PathBehavior] {
 //!     /// Summary
-//!     METHOD Type: Requirement [ResponseFormat] [?(parameter: Type, ...)][, Body] [=> status | ... Response];
+//!     METHOD Type: Requirement [ResponseFormat] [?(parameter [as "name"]: Type, ...)][, Body] [=> status | ... Response];
 //! }
 //! ```
 //!
-//! A query parameter's name is in camel case on the wire. Only an operation with `dry_run` accepts `dryRun`.
+//! A query parameter's name is in camel case on the wire, unless it has `as`. Only an operation with `dry_run` accepts `dryRun`.
 
 macro_rules! operations {
     ($($path:literal $segments:tt $served_by:ident $(, $behavior:ident)? {
         $($(#[doc = $summary:literal])? $method:ident $name:ident: $requirement:ident $($format:ident)?
-            $(?($($field:ident: $kind:ty),+))? $(, $body:ty)? $(=> $status:literal $(| $other:literal)* $response:path)?;)+
+            $(?($($field:ident $(as $wire:literal)?: $kind:ty),+))? $(, $body:ty)? $(=> $status:literal $(| $other:literal)* $response:path)?;)+
     })+) => {
         use super::{Endpoint, Operation, PathBehavior, PathParams, Requirement, Resource, ResponseFormat, Route, ServedBy};
 
@@ -30,6 +30,9 @@ macro_rules! operations {
         }
 
         pub(super) mod types {
+            #[allow(unused_imports)]
+            use crate::operations::DockerFlag;
+
             $($(super::operations!(@type $($summary)? $name $segments ($($($field: $kind),+)?));)+)+
         }
 
@@ -41,7 +44,7 @@ macro_rules! operations {
                 path: $path,
                 requirement: Requirement::$requirement,
                 format: [$(ResponseFormat::$format,)? ResponseFormat::Json][0],
-                query: &[$($(super::Parameter::new::<$kind>(stringify!($field))),+)?],
+                query: &[$($(super::Parameter::new::<$kind>(stringify!($field), concat!($($wire)?))),+)?],
                 statuses: &[$($status $(, $other)*)?],
             };
             type Body = operations!(@first $($body,)? super::content::Empty);
@@ -77,7 +80,7 @@ macro_rules! operations {
         fn parse(_path: &PathParams, _query: &[(String, String)]) -> Self {
             Self {
                 $($segment: _path.named(stringify!($segment)).into(),)*
-                $($field: super::query::read(_query, stringify!($field)),)*
+                $($field: super::query::read(_query, Self::ENDPOINT.query, stringify!($field)),)*
             }
         }
 

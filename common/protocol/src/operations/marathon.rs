@@ -1,5 +1,4 @@
-//! Marathon's operations. Its contract defines their bodies and parameters, so only `dryRun` and the parameters that
-//! bramble's own clients send are declared.
+//! Marathon's operations. Its contract defines their bodies, so only their parameters are declared.
 
 use super::declare::operations;
 
@@ -16,18 +15,20 @@ operations! {
         POST SetLogLevel: Admin;
     }
     "/v2/apps" () Leader {
-        GET ListApps: View ?(embed: Vec<String>);
-        POST CreateApp: Change ?(dry_run: bool);
+        GET ListApps: View ?(embed: Vec<String>, cmd: Option<String>, id: Option<String>, label: Vec<String>);
+        POST CreateApp: Change ?(force: bool, dry_run: bool);
         PUT PutApps: Change ?(force: bool, partial_update: Option<bool>);
-        PATCH PatchApps: Change;
+        PATCH PatchApps: Change ?(force: bool);
     }
-    "/v2/apps/{group*}/*" (group) Leader { GET ListGroupMembers: View; }
-    "/v2/apps/{group*}/*/tasks" (group) Tasks { GET ListGroupTasks: View Any; }
+    "/v2/apps/{group*}/*" (group) Leader { GET ListGroupMembers: View ?(embed: Vec<String>); }
+    "/v2/apps/{group*}/*/tasks" (group) Tasks {
+        GET ListGroupTasks: View Any ?(status: Vec<String>, statuses as "status[]": Vec<String>, container_networks: Vec<String>);
+    }
     "/v2/apps/{app+}/tasks" (app) Tasks {
-        GET ListAppTasks: View Any;
-        DELETE KillAppTasks: Operate;
+        GET ListAppTasks: View Any ?(status: Vec<String>, statuses as "status[]": Vec<String>, container_networks: Vec<String>);
+        DELETE KillAppTasks: Operate ?(host: Option<String>, scale: bool, wipe: bool, force: bool);
     }
-    "/v2/apps/{app+}/tasks/{task}" (app, task) Leader { DELETE KillTask: Operate; }
+    "/v2/apps/{app+}/tasks/{task}" (app, task) Leader { DELETE KillTask: Operate ?(scale: bool, wipe: bool, force: bool); }
     "/v2/apps/{app+}/versions" (app) Leader { GET ListAppVersions: View; }
     "/v2/apps/{app+}/versions/{version}" (app, version) Leader { GET GetAppVersion: View; }
     "/v2/apps/{app+}/restart" (app) Leader, OwnMethodsOnly { POST RestartApp: Operate ?(force: bool); }
@@ -36,15 +37,15 @@ operations! {
         PUT PutApp: Operate ?(
             force: bool, partial_update: Option<bool>, dry_run: bool
         );
-        PATCH PatchApp: Operate;
+        PATCH PatchApp: Operate ?(force: bool);
         DELETE RemoveApp: Operate ?(force: Option<bool>, wipe: bool);
     }
-    "/v2/groups/{group*}/apps" (group) Leader, OwnMethodsOnly { GET ListGroupApps: View; }
+    "/v2/groups/{group*}/apps" (group) Leader, OwnMethodsOnly { GET ListGroupApps: View ?(embed: Vec<String>); }
     "/v2/groups/{group*}/versions" (group) Leader, OwnMethodsOnly { GET ListGroupVersions: View; }
-    "/v2/groups/{group*}/versions/{version}" (group, version) Leader, OwnMethodsOnly { GET GetGroupVersion: View; }
+    "/v2/groups/{group*}/versions/{version}" (group, version) Leader, OwnMethodsOnly { GET GetGroupVersion: View ?(embed: Vec<String>); }
     "/v2/groups/{group*}" (group) Leader {
-        GET GetGroup: View;
-        POST CreateGroup: Change;
+        GET GetGroup: View ?(embed: Vec<String>);
+        POST CreateGroup: Change ?(force: bool);
         PUT PutGroup: Change ?(
             force: bool, partial_update: Option<bool>, dry_run: bool
         );
@@ -53,36 +54,42 @@ operations! {
     }
     "/v2/pods" () Leader {
         GET ListPods: View;
-        POST CreatePod: Change ?(dry_run: bool);
+        POST CreatePod: Change ?(force: bool, dry_run: bool);
     }
     "/v2/pods/::status" () Leader { GET ListPodStatuses: View; }
     "/v2/pods/{pod+}::status" (pod) Leader { GET GetPodStatus: View; }
     "/v2/pods/{pod+}::versions" (pod) Leader { GET ListPodVersions: View; }
     "/v2/pods/{pod+}::versions/{version}" (pod, version) Leader { GET GetPodVersion: View; }
-    "/v2/pods/{pod+}::instances" (pod) Leader { DELETE KillPodInstances: Operate; }
-    "/v2/pods/{pod+}::instances/{instance}" (pod, instance) Leader { DELETE KillPodInstance: Operate; }
+    "/v2/pods/{pod+}::instances" (pod) Leader { DELETE KillPodInstances: Operate ?(wipe: bool); }
+    "/v2/pods/{pod+}::instances/{instance}" (pod, instance) Leader { DELETE KillPodInstance: Operate ?(wipe: bool); }
     "/v2/pods/{pod+}" (pod) Leader {
         GET GetPod: View;
         PUT PutPod: Operate ?(force: bool, dry_run: bool);
         DELETE RemovePod: Operate ?(force: bool, wipe: bool);
     }
-    "/v2/tasks" () Tasks { GET ListTasks: View Any; }
-    "/v2/tasks/delete" () Leader { POST KillTasks: Change; }
+    "/v2/tasks" () Tasks {
+        GET ListTasks: View Any ?(status: Vec<String>, statuses as "status[]": Vec<String>, container_networks: Vec<String>);
+    }
+    "/v2/tasks/delete" () Leader { POST KillTasks: Change ?(scale: bool, wipe: bool, force: bool); }
     "/v2/deployments" () Leader { GET ListMarathonDeployments: View; }
     "/v2/deployments/{deployment}" (deployment) Leader { DELETE CancelDeployment: Change ?(force: bool); }
-    "/v2/queue" () Leader { GET ListQueue: View; }
+    "/v2/queue" () Leader { GET ListQueue: View ?(embed: Vec<String>); }
     "/v2/queue/{app+}/delay" (app) Leader { DELETE ResetLaunchDelay: Operate; }
-    "/v2/events" () Leader { GET StreamEvents: ViewAll Stream ?(own: bool); }
+    "/v2/events" () Leader {
+        GET StreamEvents: ViewAll Stream ?(
+            own: bool, event_type as "event_type": Vec<String>, plan_format as "plan-format": Option<String>
+        );
+    }
     "/v2/eventSubscriptions" () Leader {
         GET ListSubscriptions: ViewAll;
-        POST Subscribe: Operate;
-        DELETE Unsubscribe: Operate;
+        POST Subscribe: Operate ?(callback_url: String);
+        DELETE Unsubscribe: Operate ?(callback_url: String);
     }
     "/v2/info" () Leader { GET GetInfo: View; }
     "/v2/schemas/app" () Leader { GET GetAppSchema: View; }
     "/v2/leader" () LeaderOnly {
         GET GetLeader: View;
-        DELETE StepDown: Admin;
+        DELETE StepDown: Admin ?(backup: Option<String>, restore: Option<String>);
     }
     "/v2/plugins" () Node { GET ListPlugins: View; }
     "/v2/plugins/{plugin}/{path*}" (plugin, path) Node {

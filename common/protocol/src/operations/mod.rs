@@ -20,7 +20,7 @@ pub use marathon::types::*;
 pub use native::types::*;
 pub use native::visit as visit_native;
 pub use path::PathParams;
-pub use query::{Parameter, ParameterKind, QueryValue};
+pub use query::{DockerFlag, Parameter, ParameterKind, QueryValue};
 pub use schedulers::types::*;
 pub use web_ui::types::*;
 

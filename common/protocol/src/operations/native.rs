@@ -10,13 +10,9 @@ use crate::native::*;
 use crate::rest::deployment::DeploymentResult;
 use bramble_core::model::BackupOptions;
 use serde_json::{Map, Value};
-use std::collections::BTreeMap;
 
 /// A Marathon app or a Chronos job, which have their own references.
 type Definition = Map<String, Value>;
-type Settings = BTreeMap<String, String>;
-/// The IDs of the agents from which each image was removed.
-type RemovedImages = BTreeMap<String, Vec<String>>;
 
 operations! {
     "/v1/bramble/status" () Leader {
@@ -243,9 +239,9 @@ operations! {
     }
     "/v1/bramble/settings" () Leader {
         /// Get the cluster settings
-        GET GetSettings: ViewAll ?(node: Option<String>) => 200 Settings;
+        GET GetSettings: ViewAll ?(node: Option<String>) => 200 SettingValues;
         /// Change cluster settings
-        PATCH ChangeSettings: Admin ?(force: bool, node: Option<String>), Settings => 200 Settings;
+        PATCH ChangeSettings: Admin ?(force: bool, node: Option<String>), SettingValues => 200 SettingValues;
     }
     "/v1/bramble/notifications/test" () Leader {
         /// Send a test alert and a heartbeat, and list the settings that were tested
@@ -434,7 +430,7 @@ operations! {
     }
     "/v1/bramble/backups/data" () Leader {
         /// Stream the images and volumes of a full backup
-        POST StreamBackupData: Trusted Stream ?(partial: bool), BackupOptions => 200 Binary;
+        POST StreamBackupData: Trusted Stream, BackupOptions => 200 Binary;
     }
     "/v1/bramble/backups/schedule" () Leader {
         /// Get the scheduled backup and its status
@@ -450,7 +446,7 @@ operations! {
     }
     "/v1/bramble/backups/repository" () Leader {
         /// List or restore the contents of the backup repository
-        POST UseBackupRepository: Trusted Stream ?(image: Option<String>, memory_mib: Option<u32>, partial: bool), RepositoryRequest => 200 Binary;
+        POST UseBackupRepository: Trusted Stream ?(image: Option<String>, memory_mib: Option<u32>), RepositoryRequest => 200 Binary;
     }
     "/v1/bramble/backups/items" () Leader {
         /// List the volumes and host paths that backups concern
@@ -460,11 +456,7 @@ operations! {
     }
     "/v1/bramble/restore" () Leader, Streamed {
         /// Restore the state of a full backup into an empty cluster
-        POST RestoreState: Trusted ?(dry_run: bool, node: Vec<String>, wait_for_paths: bool), Binary => 200 RestoreView;
-    }
-    "/v1/bramble/restore/directory" () Leader, Streamed {
-        /// Fill an empty host directory from a tar archive
-        PUT RestoreDirectory: Trusted Stream ?(agent: String, path: String), Binary => 204 Empty;
+        POST RestoreState: Trusted ?(dry_run: bool, node: Vec<String>), Binary => 200 RestoreView;
     }
     "/v1/bramble/restore/path" () Leader, Streamed {
         /// Replace a host path with a tar archive, and keep its previous files

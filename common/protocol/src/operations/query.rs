@@ -13,17 +13,19 @@ pub enum ParameterKind {
 
 pub struct Parameter {
     field: &'static str,
+    /// Empty if the name is that of the field, in camel case.
+    wire_name: &'static str,
     pub kind: ParameterKind,
     pub is_valid: fn(&str) -> bool,
 }
 
 impl Parameter {
-    pub(super) const fn new<T: QueryValue>(field: &'static str) -> Self {
-        Self { field, kind: T::KIND, is_valid: T::is_valid }
+    pub(super) const fn new<T: QueryValue>(field: &'static str, wire_name: &'static str) -> Self {
+        Self { field, wire_name, kind: T::KIND, is_valid: T::is_valid }
     }
 
     pub fn name(&self) -> String {
-        camel_case(self.field)
+        if self.wire_name.is_empty() { camel_case(self.field) } else { self.wire_name.into() }
     }
 }
 
@@ -36,9 +38,14 @@ fn camel_case(field: &str) -> String {
     name
 }
 
-pub(super) fn read<T: QueryValue>(query: &[(String, String)], field: &str) -> T {
-    let name = camel_case(field);
-    let values = query.iter().filter(|(key, _)| *key == name).map(|(_, value)| value.as_str());
+pub(super) fn read<T: QueryValue>(
+    query: &[(String, String)],
+    parameters: &[Parameter],
+    field: &str,
+) -> T {
+    let name = parameters.iter().find(|parameter| parameter.field == field).map(Parameter::name);
+    let values =
+        query.iter().filter(|(key, _)| Some(key) == name.as_ref()).map(|(_, value)| value.as_str());
     T::read(&values.collect::<Vec<_>>())
 }
 
@@ -92,6 +99,36 @@ impl QueryValue for bool {
     }
     fn write(&self) -> Vec<String> {
         self.then_some(true).write()
+    }
+}
+
+/// A flag of the Docker API, for which every value is true except for a few.
+#[derive(Clone, Copy, Default)]
+pub struct DockerFlag(pub Option<bool>);
+
+impl DockerFlag {
+    pub fn is_set(self) -> bool {
+        self.0 == Some(true)
+    }
+}
+
+impl QueryValue for DockerFlag {
+    const KIND: ParameterKind = ParameterKind::Flag;
+    type Borrowed<'a> = bool;
+
+    fn own(value: bool) -> Self {
+        Self(Some(value))
+    }
+
+    fn read(values: &[&str]) -> Self {
+        let is_false = |text: &str| {
+            ["", "0", "no", "false", "none"].iter().any(|word| text.eq_ignore_ascii_case(word))
+        };
+        Self(values.first().map(|text| !is_false(text)))
+    }
+
+    fn write(&self) -> Vec<String> {
+        self.0.write()
     }
 }
 

@@ -5,7 +5,11 @@ use super::declare::operations;
 operations! {
     "/v1/scheduler/leader" () Leader { GET ChronosLeader: View Any; }
     "/v1/scheduler/jobs" () Leader { GET ChronosJobs: View Any; }
-    "/v1/scheduler/jobs/search" () Leader { GET ChronosSearch: View Any; }
+    "/v1/scheduler/jobs/search" () Leader {
+        GET ChronosSearch: View Any ?(
+            name: Option<String>, command: Option<String>, any: Option<String>, offset: Option<u32>, limit: Option<u32>
+        );
+    }
     "/v1/scheduler/jobs/summary" () Leader { GET ChronosSummary: View Any; }
     "/v1/scheduler/iso8601" () Leader {
         POST ChronosPostScheduled: Change Any ?(dry_run: bool);
@@ -19,7 +23,7 @@ operations! {
     "/v1/scheduler/job/success/{job}" (job) Leader { PUT ChronosMarkSuccess: Operate Any; }
     "/v1/scheduler/job/{job}" (job) Leader {
         GET ChronosGetJob: View Any;
-        PUT ChronosRunJob: Operate Any;
+        PUT ChronosRunJob: Operate Any ?(arguments: Option<String>);
         DELETE ChronosRemoveJob: Operate Any;
     }
     "/v1/scheduler/task/kill/{job}" (job) Leader { DELETE ChronosKillRuns: Operate Any; }
@@ -33,12 +37,19 @@ operations! {
     "/version" () Node, Public { GET MesosVersion: View; }
     "/health" () Node, Public { GET MesosHealth: View Any; }
     "/redirect" () Leader { GET MesosRedirect: View Any; }
-    "/teardown" () Leader { POST MesosTeardown: Operate Any; }
+    "/teardown" () Leader { POST MesosTeardown: Operate Any ?(framework_id: Option<String>); }
     "/roles" () Leader { GET MesosRoles: ViewAll; }
     "/metrics/snapshot" () Leader { GET MesosMetrics: ViewAll; }
-    "/files/{action}" (action) Leader { GET MesosFiles: Operate Any; }
+    "/files/{action}" (action) Leader {
+        GET MesosFiles: Operate Any ?(path: Option<String>, offset: Option<u64>, length: Option<u32>);
+    }
     "/state" () Leader, Guests { GET MesosState: View; }
-    "/master/{what}" (what) Leader { GET MesosMaster: View; }
+    "/master/{what}" (what) Leader {
+        GET MesosMaster: View ?(
+            slave_id as "slave_id": Option<String>, framework_id as "framework_id": Option<String>,
+            task_id as "task_id": Option<String>, offset: Option<u32>, limit: Option<u32>
+        );
+    }
     "/mesos/master/{what}" (what) Leader { GET MesosProxiedMaster: View; }
     "/mesos/{what}" (what) Leader { GET MesosProxied: View; }
     "/mesos_dns/v1/{what}" (what) Leader { GET MesosDns: View; }

@@ -1,17 +1,12 @@
 //! The web UI's pages. The leader serves the assets, so that they match its pages during a rolling upgrade.
 
+use super::content::Empty;
 use super::declare::operations;
 
 operations! {
     "/ui/assets/{version}/{name+}" (version, name) Leader, Public { GET UiAsset: View Any; }
-    "/ui/style.css" () Leader, Public { GET UiStyle: View Any; }
-    "/ui/script.js" () Leader, Public { GET UiScript: View Any; }
-    "/ui/create.js" () Leader, Public { GET UiEditorScript: View Any; }
-    "/ui/terminal.js" () Leader, Public { GET UiTerminalScript: View Any; }
-    "/ui/terminal.css" () Leader, Public { GET UiTerminalStyle: View Any; }
-    "/ui/icon.svg" () Leader, Public { GET UiIcon: View Any; }
     "/ui/login" () Leader, Public {
-        GET UiLoginForm: View Any;
+        GET UiLoginForm: View Any ?(next: Option<String>, created: bool);
         POST UiLogIn: Own Any;
     }
     "/ui/first-user" () Leader, Public { POST UiFirstUser: Own Any; }
@@ -24,18 +19,18 @@ operations! {
     "/ui/part/what-if" () Leader { GET UiWhatIf: ViewAll Any ?(node: Option<String>); }
     "/ui/part/backups" () Leader { GET UiBackups: Trusted Any; }
     "/ui/part/join" () Leader { GET UiJoin: Trusted Any; }
-    "/ui/vendor-data" () Leader { GET UiVendorData: Trusted Any; }
+    "/ui/vendor-data" () Leader { GET UiVendorData: Trusted Any ?(from: String, checksum: String); }
     "/ui/part/os/{agent+}" (agent) Leader { GET UiOs: ViewAll Any; }
     "/ui/part/os-log/{agent+}" (agent) Leader { GET UiOsLog: Admin Any ?(saved: bool); }
-    "/ui/part/usage/apps/{app+}" (app) Leader { GET UiAppUsage: View Any; }
-    "/ui/part/usage/machines/{agent+}" (agent) Leader { GET UiNodeUsage: View Any; }
+    "/ui/part/usage/apps/{app+}" (app) Leader { GET UiAppUsage: View Any ?(span: Option<String>); }
+    "/ui/part/usage/machines/{agent+}" (agent) Leader { GET UiNodeUsage: View Any ?(span: Option<String>); }
     "/ui/backup" () Leader { POST UiBackup: VerifiedAdmin Any; }
-    "/ui/live/{path*}" (path) Leader { GET UiLive: Own Stream; }
+    "/ui/live/{path*}" (path) Leader { GET UiLive: Own Stream => 101 Empty; }
     "/ui/logs/{app+}" (app) Leader {
         GET UiLogs: Own Stream ?(
             instance: Option<String>, task: Option<String>, follow: bool, tail: Option<u32>, since: Option<String>,
             until: Option<String>, grep: Option<String>
-        );
+        ) => 101 Empty;
     }
     "/ui/{path*}" (path) Leader { GET UiPage: Own Any; }
 }

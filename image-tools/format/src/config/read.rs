@@ -40,8 +40,7 @@ pub struct Reader<'a> {
 /// Blanks out lines that are not valid TOML. An invalid section header blanks the whole section,
 /// whose keys would otherwise join the previous one. All other text keeps its position.
 pub fn repair(text: &str) -> (String, Vec<ConfigWarning>) {
-    // Some editors add a byte order mark.
-    let mut text = text.strip_prefix('\u{feff}').unwrap_or(text).to_string();
+    let mut text = text.to_string();
     let mut warnings = Vec::new();
     if text.len() > TEXT_MAX {
         let message = "the file is larger than 64 KiB and is ignored".into();

@@ -225,7 +225,6 @@ fn unrelated_files_produce_few_warnings() {
     assert!(config == NodeConfig::default() && warnings.len() <= 21, "{warnings:?}");
     assert_eq!(parse("ünd\n€\nhostname = \"a\"").0.hostname.as_deref(), Some("a"));
     assert_eq!(parse(&"x".repeat(100_000)).1.len(), 1);
-    assert_eq!(parse("\u{feff}hostname = \"a\"").1, [""; 0]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Handles the requests on PID 1's socket.
 
 use super::{Node, RESPONSE_DELAY};
-use crate::console::{error_chain, log};
+use crate::console::log;
 use crate::control::PendingRequest;
 use crate::journal;
 use crate::process::spawn_thread;
@@ -10,6 +10,7 @@ use crate::slots::{SlotError, carry_over_pi_settings};
 use crate::sys::{self, ShutdownMode};
 use crate::update;
 use bramble_image_format::control::{Reply, Request};
+use bramble_image_format::error_chain::chain;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 impl Node {
     pub(super) fn handle_request(&mut self, pending: PendingRequest) {
-        let reject = |error: &dyn std::error::Error| Reply::Refused(error_chain(error));
+        let reject = |error: &dyn std::error::Error| Reply::Refused(chain(error));
         let busy = self.staging.load(Ordering::SeqCst);
         let reply = match pending.request {
             Request::Slots => Reply::Slots(self.slots.status(busy)),
@@ -70,7 +71,7 @@ impl Node {
     /// Writes the spare slot on a background thread, because SD cards can be slow.
     fn stage(&mut self, path: PathBuf, pending: PendingRequest) {
         if let Err(error) = self.slots.free_spare() {
-            let _ = pending.reply.send(Reply::Refused(error_chain(&error)));
+            let _ = pending.reply.send(Reply::Refused(chain(&error)));
             return;
         }
         let (device, board) = (self.slots.spare_device(), self.slots.board().to_string());
@@ -93,7 +94,7 @@ impl Node {
                         }
                     }
                 }
-                Err(error) => Reply::Refused(error_chain(&error)),
+                Err(error) => Reply::Refused(chain(&error)),
             };
             staging.store(false, Ordering::SeqCst);
             let _ = pending.reply.send(response);

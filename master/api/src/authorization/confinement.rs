@@ -5,7 +5,7 @@ use crate::error::ApiError;
 use crate::login::Login;
 use bramble_core::allowlist::{MissingGrant, review_app, review_image};
 use bramble_core::command::{AppChange, Command, ProjectCommit, VolumeChange};
-use bramble_core::model::{App, AppId, Role, State, role_at, shell_quoted};
+use bramble_core::model::{App, AppId, Role, State, role_at};
 
 pub(super) struct Confinement<'a> {
     pub state: &'a State,
@@ -33,17 +33,13 @@ impl Confinement<'_> {
         for (path, MissingGrant { field, grant }) in
             missing.iter().filter(|(path, _)| self.group_of(path) == Some(group))
         {
-            let word = shell_quoted(&grant.to_string());
+            let word = grant.to_string();
             if !grants.contains(&word) {
                 reasons.push(format!("{field} of {path} needs the grant {grant}"));
                 grants.push(word);
             }
         }
-        Err(ApiError::NotGranted {
-            reasons: reasons.join("; "),
-            group: group.into(),
-            grants: grants.join(" "),
-        })
+        Err(ApiError::NotGranted { reasons: reasons.join("; "), group: group.into(), grants })
     }
 
     pub fn apps<'b>(&self, apps: impl IntoIterator<Item = &'b App>) -> Result<(), ApiError> {

@@ -123,7 +123,7 @@ impl<'a> Container<'a> {
         self.state.compose_names(self.app).map(|(project, service)| format!("{project}-{service}"))
     }
 
-    /// Accepts the name that earlier versions made from the app's ID, a task's ID, and a replica's number.
+    /// Accepts a name that is made from the app's ID, a task's ID, and a replica's number.
     fn has_alias(&self, name: &str) -> bool {
         let is_replica = |base: String| {
             let number = name

@@ -9,6 +9,7 @@ use crate::transport::reply::Reply;
 use bramble_core::event::Event;
 use bramble_core::model::{App, Goal, Instance, State, TaskState, Time};
 use bramble_master::store::Published;
+use bramble_protocol::operations as op;
 use futures_util::{StreamExt, stream};
 use serde_json::json;
 use std::borrow::Cow;
@@ -17,9 +18,10 @@ use std::time::Duration;
 const FILTERS: [&str; 6] = ["container", "event", "image", "label", "scope", "type"];
 
 /// Past events are not stored, so `since` has no effect.
-pub(crate) fn events(call: &RequestContext) -> Result<Reply, ApiError> {
-    let (filters, store) = (Filters::of(call, &FILTERS)?, call.shared.api.store.clone());
-    let until = parameters::time(call, "until")?;
+pub(crate) fn events(call: &RequestContext, op: &op::DockerEvents) -> Result<Reply, ApiError> {
+    let (filters, store) =
+        (Filters::of(op.filters.as_deref(), &FILTERS)?, call.shared.api.store.clone());
+    let until = parameters::time("until", op.until.as_deref())?;
     let remaining =
         until.map_or(Duration::MAX, |until| Duration::from_millis(until.since_ms(store.date())));
     let changes =

@@ -8,6 +8,7 @@ use crate::native::all_images;
 use crate::transport::reply::{self, Reply};
 use bramble_core::model::{Time, qualified_name};
 use bramble_protocol::native::ImageView;
+use bramble_protocol::operations as op;
 use http::StatusCode;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,8 +63,8 @@ impl Image {
     }
 }
 
-pub(crate) async fn list(call: &RequestContext) -> Result<Reply, ApiError> {
-    let filters = Filters::of(call, &["dangling", "reference"])?;
+pub(crate) async fn list(call: &RequestContext, op: &op::DockerImages) -> Result<Reply, ApiError> {
+    let filters = Filters::of(op.filters.as_deref(), &["dangling", "reference"])?;
     let mut images = images(call).await;
     images.retain(|_, image| {
         let matches = |name: &str| {

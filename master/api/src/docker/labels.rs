@@ -34,16 +34,3 @@ pub(super) fn of(container: &Container<'_>) -> BTreeMap<String, String> {
     labels.extend(container.task().map(|task| ("bramble.node".into(), task.host.clone())));
     labels
 }
-
-/// Returns the labels that earlier versions spelled as in the app's ID. Saved filters still match them.
-pub(super) fn respelled(container: &Container<'_>) -> BTreeMap<String, String> {
-    let mut labels = of(container);
-    if let Some(project) = container.app.policy().project() {
-        labels.insert(LABEL_PROJECT.into(), project.into());
-        labels.insert(
-            "com.docker.compose.service".into(),
-            container.app.id.segments().next_back().unwrap_or_default().into(),
-        );
-    }
-    labels
-}

@@ -1,7 +1,7 @@
 //! `GET containers/{name}/logs`: a container's output across its restarts, in Docker's frames.
 
 use super::container::Container;
-use super::parameters::{self, flag};
+use super::parameters::{self};
 use super::streams;
 use crate::call::RequestContext;
 use crate::error::ApiError;
@@ -9,32 +9,36 @@ use crate::log_merge::{FollowEnd, LogItem, LogMerge, unreachable_notice};
 use crate::transport::reply::Reply;
 use bramble_core::model::{AgentId, AppId, State, Time};
 use bramble_protocol::logs::{LogQuery, TaskSelector};
+use bramble_protocol::operations as op;
 use futures_util::stream::{self, StreamExt};
 
 const CONTENT_TYPE: &str = "application/vnd.docker.multiplexed-stream";
 
-pub(crate) fn logs(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    let wanted = [flag(call, "stdout"), flag(call, "stderr")];
+pub(crate) fn logs(call: &RequestContext, op: &op::DockerLogs) -> Result<Reply, ApiError> {
+    let wanted = [op.stdout.is_set(), op.stderr.is_set()];
     if wanted == [false; 2] {
         return Err(parameters::bad_request(
             "Bad parameters: you must choose at least one stream".into(),
         ));
     }
-    let (since, until) = (parameters::time(call, "since")?, parameters::time(call, "until")?);
-    let Some((app, selector, agent)) = call.api().store.read(|state| source(state, name))? else {
+    let since = parameters::time("since", op.since.as_deref())?;
+    let until = parameters::time("until", op.until.as_deref())?;
+    let Some((app, selector, agent)) =
+        call.api().store.read(|state| source(state, &op.container))?
+    else {
         return streams::respond(call, CONTENT_TYPE, stream::empty());
     };
     let query = LogQuery {
         tasks: vec![selector],
         is_stderr: (wanted != [true; 2]).then_some(wanted[1]),
-        follow: flag(call, "follow"),
-        tail: call.query.number("tail"),
+        follow: op.follow.is_set(),
+        tail: op.tail,
         since,
         until,
         text: None,
     };
     let merge = LogMerge { apps: vec![app], query, includes_exited: true, end: FollowEnd::Exit };
-    let (with_time, store) = (flag(call, "timestamps"), call.api().store.clone());
+    let (with_time, store) = (op.timestamps.is_set(), call.api().store.clone());
     let render = move |item| match item {
         LogItem::Line(_, line) => frame(line.is_stderr, with_time.then_some(line.at), &line.text),
         LogItem::Unreachable(node) => {

@@ -24,9 +24,10 @@ use super::error::ApiError;
 use super::transport::reply::{self, Reply};
 use bramble_core::model::Resources;
 use bramble_protocol::native::name_matches;
+use bramble_protocol::operations as op;
 use container::{Container, Status};
 use http::{HeaderValue, StatusCode};
-use parameters::{Filters, flag};
+use parameters::Filters;
 use serde_json::json;
 
 const API_VERSION: &str = "1.44";
@@ -72,10 +73,10 @@ pub(super) fn info(call: &RequestContext) -> Reply {
 }
 
 /// `GET containers/json?all=&limit=&filters=`, newest first.
-pub(super) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
-    let filters = Filters::of(call, &LIST_FILTERS)?;
-    let limit = call.query.number::<usize>("limit").filter(|limit| *limit > 0);
-    let with_stopped = flag(call, "all") || limit.is_some() || filters.has("status");
+pub(super) fn list(call: &RequestContext, op: &op::DockerContainers) -> Result<Reply, ApiError> {
+    let filters = Filters::of(op.filters.as_deref(), &LIST_FILTERS)?;
+    let limit = op.limit.map(|limit| limit as usize).filter(|limit| *limit > 0);
+    let with_stopped = op.all.is_set() || limit.is_some() || filters.has("status");
     let now = call.api().store.now();
     let list: Vec<describe::Summary> = call.api().store.read(|state| {
         let is_listed = |container: &Container<'_>| {
@@ -105,8 +106,7 @@ fn matches(filters: &Filters, container: &Container<'_>) -> bool {
                 .iter()
                 .any(|network| network.network == name || container::hash(&network.network) == name)
         })
-        && (filters.labels(|| labels::of(container))
-            || filters.labels(|| labels::respelled(container)))
+        && filters.labels(|| labels::of(container))
 }
 
 /// `GET containers/{name}/json`.
@@ -119,7 +119,10 @@ pub(super) fn inspect(call: &RequestContext, name: &str) -> Result<Reply, ApiErr
 }
 
 /// Lists all containers, or the one with a name or an ID, for bramble's own clients.
-pub(super) fn views(call: &RequestContext, name: Option<&str>) -> Result<Reply, ApiError> {
+pub(super) fn views(
+    call: &RequestContext,
+    name: Option<&str>,
+) -> Result<Vec<bramble_protocol::native::ContainerView>, ApiError> {
     let now = call.api().store.now();
     let views: Vec<_> = call.api().store.read(|state| {
         let found = match name {
@@ -130,5 +133,5 @@ pub(super) fn views(call: &RequestContext, name: Option<&str>) -> Result<Reply, 
         };
         found.iter().map(|container| describe::view(container, now)).collect()
     });
-    Ok(reply::json(StatusCode::OK, &views))
+    Ok(views)
 }

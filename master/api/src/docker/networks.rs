@@ -9,6 +9,7 @@ use crate::transport::reply::{self, Reply};
 use bramble_core::model::State;
 use bramble_core::redaction::public_labels;
 use bramble_protocol::native::name_matches;
+use bramble_protocol::operations as op;
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -46,8 +47,8 @@ fn describe(state: &State, name: &str, containers: Map<String, Value>) -> Value 
     })
 }
 
-pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
-    let filters = Filters::of(call, &["driver", "id", "label", "name", "scope"])?;
+pub(crate) fn list(call: &RequestContext, op: &op::DockerNetworks) -> Result<Reply, ApiError> {
+    let filters = Filters::of(op.filters.as_deref(), &["driver", "id", "label", "name", "scope"])?;
     let all: Vec<Value> = call.api().store.read(|state| {
         let matches = |name: &&str| {
             filters.any("name", |pattern| name_matches(pattern, name))

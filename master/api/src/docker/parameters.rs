@@ -1,6 +1,5 @@
 //! Parses the query parameters of the Docker API.
 
-use crate::call::RequestContext;
 use crate::error::ApiError;
 use bramble_core::model::Time;
 use http::StatusCode;
@@ -11,16 +10,9 @@ pub(super) fn bad_request(message: String) -> ApiError {
     ApiError::Docker(StatusCode::BAD_REQUEST, message)
 }
 
-pub(super) fn flag(call: &RequestContext, name: &str) -> bool {
-    let is_false = |value: &str| {
-        ["", "0", "no", "false", "none"].contains(&value.to_ascii_lowercase().as_str())
-    };
-    call.query.get(name).is_some_and(|value| !is_false(value))
-}
-
 /// Parses Unix seconds with an optional fraction. 0 is no time.
-pub(super) fn time(call: &RequestContext, name: &str) -> Result<Option<Time>, ApiError> {
-    let Some(text) = call.query.get(name).filter(|text| !text.is_empty()) else { return Ok(None) };
+pub(super) fn time(name: &str, value: Option<&str>) -> Result<Option<Time>, ApiError> {
+    let Some(text) = value.filter(|text| !text.is_empty()) else { return Ok(None) };
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     let milliseconds = format!("{seconds}{fraction:0<3.3}").parse::<i64>();
     let milliseconds = milliseconds
@@ -39,8 +31,8 @@ enum Values {
 pub(super) struct Filters(BTreeMap<String, Vec<String>>);
 
 impl Filters {
-    pub fn of(call: &RequestContext, supported: &[&str]) -> Result<Self, ApiError> {
-        let text = call.query.get("filters").filter(|text| !text.is_empty()).unwrap_or("{}");
+    pub fn of(filters: Option<&str>, supported: &[&str]) -> Result<Self, ApiError> {
+        let text = filters.filter(|text| !text.is_empty()).unwrap_or("{}");
         let filters: BTreeMap<String, Values> = serde_json::from_str(text)
             .map_err(|error| bad_request(format!("invalid filters: {error}")))?;
         if let Some(name) = filters.keys().find(|name| !supported.contains(&name.as_str())) {

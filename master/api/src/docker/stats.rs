@@ -2,13 +2,13 @@
 
 use super::container::{Container, Status};
 use super::describe::NEVER;
-use super::parameters::flag;
 use super::streams::{self, NodeStreams};
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::native::measure;
 use crate::transport::reply::{self, Reply};
 use bramble_core::model::State;
+use bramble_protocol::operations as op;
 use futures_util::{StreamExt, stream};
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -18,14 +18,17 @@ use tokio::time::{Instant, sleep_until};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) async fn stats(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    let id = call.api().store.read(|state| Container::find(state, name).map(|found| found.id()))?;
+pub(crate) async fn stats(call: &RequestContext, op: &op::DockerStats) -> Result<Reply, ApiError> {
+    let id = call
+        .api()
+        .store
+        .read(|state| Container::find(state, &op.container).map(|found| found.id()))?;
     let mut sampler =
         Sampler { call: call.clone(), id, node: None, previous: Value::Null, due: Instant::now() };
     let first = sampler.next().await?;
-    if call.query.get("stream").is_some() && !flag(call, "stream") {
+    if op.stream.0 == Some(false) {
         // CPU usage is the difference between two samples.
-        let sample = if flag(call, "one-shot") { first } else { sampler.next().await? };
+        let sample = if op.one_shot.is_set() { first } else { sampler.next().await? };
         return Ok(reply::json(StatusCode::OK, &sample));
     }
     // As in Docker, the stream ends when the container is removed.

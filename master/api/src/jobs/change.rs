@@ -21,7 +21,11 @@ const CHRONOS2_PREFIX: &str = "/scheduler/";
 const DONE: StatusCode = StatusCode::NO_CONTENT;
 
 /// `POST iso8601`. A job without a schedule runs once, immediately.
-pub(crate) async fn put_scheduled(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn put_scheduled(
+    call: &RequestContext,
+    body: Body,
+    dry_run: bool,
+) -> Result<Reply, ApiError> {
     let put = async {
         let mut body = body::any_json(&call.headers, body).await?;
         let has_field = |key: &str| body.get(key).is_some_and(|value| !value.is_null());
@@ -31,13 +35,17 @@ pub(crate) async fn put_scheduled(call: &RequestContext, body: Body) -> Result<R
         {
             job.insert("schedule".into(), "R1//PT24H".into());
         }
-        put(call, &body).await
+        put(call, &body, dry_run).await
     };
     as_chronos(put.await.map(|()| reply::empty(DONE)))
 }
 
 /// `POST dependency`.
-pub(crate) async fn put_dependent(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn put_dependent(
+    call: &RequestContext,
+    body: Body,
+    dry_run: bool,
+) -> Result<Reply, ApiError> {
     let put = async {
         let body = body::any_json(&call.headers, body).await?;
         let parents = body.get("parents").and_then(Value::as_array);
@@ -45,13 +53,17 @@ pub(crate) async fn put_dependent(call: &RequestContext, body: Body) -> Result<R
             let details = vec![FieldError::new("/parents", "must list at least one job")];
             return Err(ApiError::NotValid { details });
         }
-        put(call, &body).await
+        put(call, &body, dry_run).await
     };
     as_chronos(put.await.map(|()| reply::empty(DONE)))
 }
 
 /// Creates or replaces a job.
-pub(super) async fn put(call: &RequestContext, body: &Value) -> Result<(), ApiError> {
+pub(super) async fn put(
+    call: &RequestContext,
+    body: &Value,
+    dry_run: bool,
+) -> Result<(), ApiError> {
     let dialect = match &call.path {
         path if path.starts_with(CHRONOS2_PREFIX) => Dialect::Chronos2,
         path if path.starts_with(NATIVE_PREFIX) => Dialect::Native,
@@ -62,7 +74,7 @@ pub(super) async fn put(call: &RequestContext, body: &Value) -> Result<(), ApiEr
     let parsed = job(&call.definition(body.clone()), dialect, store.date(), find_job);
     let JobRequest { job, next, left: runs_left, counts } =
         parsed.map_err(|details| ApiError::NotValid { details })?;
-    if call.query.flag("dryRun", false) {
+    if dry_run {
         return Ok(());
     }
     change::commit(call, Command::PutJob { job: Box::new(job), next, left: runs_left, counts })
@@ -77,8 +89,12 @@ pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, A
 }
 
 /// `PUT job/{job}?arguments=`: runs the job immediately.
-pub(crate) async fn run(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    let run = start(call, name, call.query.get("arguments")).await;
+pub(crate) async fn run(
+    call: &RequestContext,
+    name: &str,
+    arguments: Option<&str>,
+) -> Result<Reply, ApiError> {
+    let run = start(call, name, arguments).await;
     as_chronos(run.map(|_| reply::empty(DONE)))
 }
 

@@ -6,6 +6,7 @@ use crate::error::ApiError;
 use crate::transport::reply::{self, Reply};
 use bramble_core::model::JobRecord;
 use bramble_protocol::chronos::{JobView, SummaryView, schedule, status};
+use bramble_protocol::operations as op;
 use http::StatusCode;
 use serde_json::json;
 use std::sync::Arc;
@@ -41,10 +42,9 @@ pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> 
 }
 
 /// `GET jobs/search?name=&command=&any=&limit=&offset=`: case-insensitive substring search.
-pub(crate) fn search(call: &RequestContext) -> Reply {
-    let part =
-        |key: &str| call.query.get(key).map(str::to_lowercase).filter(|text| !text.is_empty());
-    let (name, command, any) = (part("name"), part("command"), part("any"));
+pub(crate) fn search(call: &RequestContext, op: op::ChronosSearch) -> Reply {
+    let [name, command, any] =
+        [op.name, op.command, op.any].map(|part| part.map(|text| text.to_lowercase()));
     let contains = |text: &str, part: &Option<String>| {
         part.as_ref().is_none_or(|part| text.to_lowercase().contains(part))
     };
@@ -54,13 +54,13 @@ pub(crate) fn search(call: &RequestContext) -> Reply {
             && contains(&job.command, &command)
             && (contains(job.name.as_str(), &any) || contains(&job.command, &any))
     };
-    let number = |key: &str, default: usize| call.query.number(key).unwrap_or(default);
+    let number = |value: Option<u32>, default: usize| value.map_or(default, |value| value as usize);
     let all = all(call);
     let matching = all
         .iter()
         .filter(is_match)
-        .skip(number("offset", 0))
-        .take(number("limit", DEFAULT_SEARCH_LIMIT));
+        .skip(number(op.offset, 0))
+        .take(number(op.limit, DEFAULT_SEARCH_LIMIT));
     let jobs: Vec<JobView> = matching.map(|record| JobView::of(record)).collect();
     reply::json(StatusCode::OK, &jobs)
 }

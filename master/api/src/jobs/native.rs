@@ -5,7 +5,7 @@ use crate::call::RequestContext;
 use crate::change as log;
 use crate::error::ApiError;
 use crate::transport::body;
-use crate::transport::reply::{self, Reply};
+use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::event::Event;
@@ -28,20 +28,20 @@ use uuid::Uuid;
 /// Maximum number of characters that a one-off run's name takes from the definition's id.
 const NAME_CHARS_MAX: usize = 40;
 
-pub(crate) fn list(call: &RequestContext) -> Reply {
+pub(crate) fn list(call: &RequestContext) -> Vec<JobSummary> {
     let jobs: Vec<JobSummary> = call
         .api()
         .store
         .read(|state| state.jobs.values().map(|record| summary(state, record)).collect());
-    reply::json(StatusCode::OK, &jobs)
+    jobs
 }
 
-pub(crate) fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) fn one(call: &RequestContext, name: &str) -> Result<JobDetails, ApiError> {
     let name = JobName::new(name);
     let (offers, now) = (call.api().leader_state().offers.current(), call.api().store.now());
     let found = call.api().store.read(|state| details(state, &name, &offers, now));
     let details = found.ok_or(ApiError::JobUnknown(name))?;
-    Ok(reply::json(StatusCode::OK, &details))
+    Ok(details)
 }
 
 /// Returns a job with its active and retained runs.
@@ -154,7 +154,7 @@ pub(crate) async fn put(
     body: Body,
     create: bool,
     dry_run: bool,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<JobDetails>, ApiError> {
     let mut body = body::any_json(&call.headers, body).await?;
     if let Some(job) = body.as_object_mut() {
         let body_name = job.entry("name").or_insert_with(|| name.into());
@@ -172,8 +172,12 @@ pub(crate) async fn put(
     if !details.is_empty() {
         return Err(ApiError::NotValid { details });
     }
-    change::put(call, &body).await?;
-    if dry_run { Ok(reply::empty(StatusCode::NO_CONTENT)) } else { one(call, name) }
+    change::put(call, &body, dry_run).await?;
+    if dry_run {
+        Ok(Typed::empty(StatusCode::NO_CONTENT))
+    } else {
+        Ok(Typed::json(StatusCode::OK, &one(call, name)?))
+    }
 }
 
 /// `PATCH /v1/bramble/jobs/{job}`: disables or enables a job, and changes nothing else.
@@ -181,7 +185,7 @@ pub(crate) async fn patch(
     call: &RequestContext,
     name: &str,
     body: Body,
-) -> Result<Reply, ApiError> {
+) -> Result<JobDetails, ApiError> {
     let body = body::any_json(&call.headers, body).await?;
     let JobPatch { disabled } = serde_json::from_value(body).map_err(|_| {
         ApiError::Argument(r#"expected {"disabled": true} or {"disabled": false}"#.into())
@@ -198,19 +202,19 @@ pub(crate) async fn patch(
     one(call, name)
 }
 
-pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<(), ApiError> {
     log::commit(call, Command::RemoveJob { name: JobName::new(name) }).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }
 
 pub(crate) async fn run(
     call: &RequestContext,
     name: &str,
     arguments: Option<&str>,
-) -> Result<Reply, ApiError> {
+) -> Result<RunStarted, ApiError> {
     let run = change::start(call, name, arguments).await?;
     let started = RunStarted { job: name.into(), run: run.to_string() };
-    Ok(reply::json(StatusCode::CREATED, &started))
+    Ok(started)
 }
 
 /// `DELETE /v1/bramble/jobs/{job}/runs?run=`: stops one run, or all runs if `run` is omitted.
@@ -218,13 +222,13 @@ pub(crate) async fn kill(
     call: &RequestContext,
     name: &str,
     run: Option<&str>,
-) -> Result<Reply, ApiError> {
+) -> Result<(), ApiError> {
     change::kill_runs(call, name, run).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }
 
 /// `POST /v1/bramble/runs`: runs the app definition in the body once.
-pub(crate) async fn run_once(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn run_once(call: &RequestContext, body: Body) -> Result<RunStarted, ApiError> {
     let body = call.definition(body::any_json(&call.headers, body).await?);
     let (mut app, errors) = checked(&body, call.api().store.now());
     if !errors.is_empty() {
@@ -244,7 +248,7 @@ pub(crate) async fn run_once(call: &RequestContext, body: Body) -> Result<Reply,
     log::commit(call, Command::PutJob { job, next, left: runs_left, counts }).await?;
     let committed = log::commit(call, Command::RunJob { name: name.clone(), app: None }).await?;
     let run = added_run(&committed).ok_or(ApiError::ProposeTimeout)?;
-    Ok(reply::json(StatusCode::CREATED, &RunStarted { job: name.0, run: run.to_string() }))
+    Ok(RunStarted { job: name.0, run: run.to_string() })
 }
 
 /// Generates a unique, recognizable name for a one-off run.

@@ -5,7 +5,6 @@ mod input;
 
 use crate::Api;
 use crate::call::RequestContext;
-use bramble_core::level;
 use bramble_core::model::{AgentId, AppId, Goal, Instance, State, TaskId};
 use bramble_protocol::logs::{LogLine, LogQuery, TaskSelector};
 use futures_util::future::join_all;
@@ -98,11 +97,10 @@ impl LogMerge {
 
     async fn run(&self, api: &Api, output: &Output) -> Option<()> {
         let (nodes, mut tasks) = api.store.read(|state| {
-            let nodes = state.agents.values().filter(|agent| {
-                self.includes_exited
-                    && agent.supports(level::APP_LOGS)
-                    && !state.is_restricted(&agent.id)
-            });
+            let nodes = state
+                .agents
+                .values()
+                .filter(|agent| self.includes_exited && !state.is_restricted(&agent.id));
             (Vec::from_iter(nodes.map(|agent| agent.id.clone())), self.known_tasks(state))
         });
         let mut covered = BTreeSet::from_iter(tasks.iter().map(|(task, _)| task.clone()));

@@ -8,7 +8,6 @@ use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
 use bramble_core::command::Command;
-use bramble_core::level;
 use bramble_protocol::FIRST_USER_CODE;
 use bramble_protocol::secret::Secret;
 use rand::RngExt;
@@ -29,9 +28,6 @@ pub(crate) async fn code(call: &RequestContext) -> Result<String, ApiError> {
     let _guard = call.shared.logins.editing.lock().await;
     if !api.store.read(|state| state.users.is_empty()) {
         return Err(ApiError::HasUsers);
-    }
-    if !api.store.read(|state| state.supports(level::USERS)) {
-        return Err(ApiError::UsersUnsupported);
     }
     if let Some(code) = stored_code(&call.shared)? {
         return Ok(code);

@@ -29,9 +29,13 @@ fn readiness_of_new_tasks(state: &State, app_id: &AppId) -> Vec<ReadinessCheckRe
 }
 
 /// Rolls back a deployment. With `force=true`, cancels it without a rollback.
-pub(crate) async fn delete(call: &RequestContext, id: String) -> Result<Reply, ApiError> {
+pub(crate) async fn delete(
+    call: &RequestContext,
+    id: String,
+    force: bool,
+) -> Result<Reply, ApiError> {
     let id = DeploymentId::new(id);
-    if call.query.flag("force", false) {
+    if force {
         change::commit(call, Command::CancelDeployment { id }).await?;
         return Ok(reply::empty(StatusCode::ACCEPTED));
     }

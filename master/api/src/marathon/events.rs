@@ -11,6 +11,7 @@ use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_master::events::{CallbackUrl, EventFilter, PlanFormat, STREAMS_MAX, Stream};
+use bramble_protocol::operations as op;
 use bramble_protocol::rest::event::{EventBody, EventJson};
 use bytes::Bytes;
 use http::header::ACCEPT;
@@ -24,15 +25,12 @@ const EVENT_STREAM: &str = "text/event-stream";
 /// `GET /v2/events`.
 ///
 /// Any master can serve it: events are derived from the log, which all masters apply.
-pub(crate) fn stream(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) fn stream(call: &RequestContext, op: op::StreamEvents) -> Result<Reply, ApiError> {
     if call.method != Method::GET || !accepts_event_stream(call) {
         return Err(ApiError::MethodNotAllowed);
     }
-    let filter = EventFilter {
-        types: call.query.all("event_type").map(str::to_string).collect(),
-        include_native: call.query.flag("own", false),
-    };
-    let format = match call.query.get("plan-format") {
+    let filter = EventFilter { types: op.event_type.into_iter().collect(), include_native: op.own };
+    let format = match op.plan_format.as_deref() {
         Some("light") => PlanFormat::Light,
         _ => PlanFormat::Heavy,
     };
@@ -81,8 +79,7 @@ pub(crate) fn subscriptions(call: &RequestContext) -> Result<Reply, ApiError> {
 }
 
 /// `POST /v2/eventSubscriptions?callbackUrl=`.
-pub(crate) async fn subscribe(call: &RequestContext) -> Result<Reply, ApiError> {
-    let url = callback_url(call);
+pub(crate) async fn subscribe(call: &RequestContext, url: String) -> Result<Reply, ApiError> {
     CallbackUrl::parse(&url).map_err(|error| ApiError::Argument(error.to_string()))?;
     change::commit(call, Command::AddCallback { url: url.clone() }).await?;
     let client_ip = call.client_ip();
@@ -90,16 +87,11 @@ pub(crate) async fn subscribe(call: &RequestContext) -> Result<Reply, ApiError> 
 }
 
 /// `DELETE /v2/eventSubscriptions?callbackUrl=`. Also succeeds if the URL is not subscribed.
-pub(crate) async fn unsubscribe(call: &RequestContext) -> Result<Reply, ApiError> {
-    let url = callback_url(call);
+pub(crate) async fn unsubscribe(call: &RequestContext, url: String) -> Result<Reply, ApiError> {
     CallbackUrl::parse(&url).map_err(|error| ApiError::Argument(error.to_string()))?;
     change::commit(call, Command::RemoveCallback { url: url.clone() }).await?;
     let client_ip = call.client_ip();
     Ok(publish_and_respond(call, EventBody::Unsubscribe { client_ip, callback_url: url }))
-}
-
-fn callback_url(call: &RequestContext) -> String {
-    call.query.get("callbackUrl").unwrap_or_default().to_string()
 }
 
 /// Publishes an event and returns it as the response.

@@ -16,8 +16,8 @@ use bramble_protocol::timestamp;
 use http::StatusCode;
 use serde_json::{Value, json};
 
-pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
-    let include_offers = call.query.all("embed").any(|value| value == "lastUnusedOffers");
+pub(crate) fn list(call: &RequestContext, embed: &[String]) -> Result<Reply, ApiError> {
+    let include_offers = embed.iter().any(|value| value == "lastUnusedOffers");
     let now = call.api().store.now();
     let diagnostics = &call.api().leader_state().diagnostics;
     let body = call.api().store.read(|state| {

@@ -6,6 +6,7 @@ use crate::transport::accept::{self, HTML, JSON, TEXT};
 use crate::transport::reply::{self, Reply};
 use bramble_core::model::NodeRole;
 use bramble_core::state_machine::{SERVICE_PORT_BEGIN, SERVICE_PORT_END};
+use bramble_protocol::operations as op;
 use bramble_protocol::rest::system::{self as rest, LeaderJson, System};
 use bramble_protocol::settings::DEFAULT_NETWORK_NAME;
 use http::StatusCode;
@@ -31,12 +32,13 @@ pub(crate) fn leader(call: &RequestContext) -> Result<Reply, ApiError> {
 }
 
 /// Steps down as leader shortly after responding.
-pub(crate) fn step_down(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) fn step_down(call: &RequestContext, op: &op::StepDown) -> Result<Reply, ApiError> {
     if !call.shared.is_leader() {
         return Err(ApiError::NoLeader);
     }
     // Marathon uses these options to back up or restore its store while there is no leader.
-    if let Some(key) = ["backup", "restore"].into_iter().find(|key| call.query.get(key).is_some()) {
+    if op.backup.is_some() || op.restore.is_some() {
+        let key = if op.backup.is_some() { "backup" } else { "restore" };
         let message =
             format!("{key} is not supported: the log is stored on the masters' local disks");
         return Err(ApiError::Argument(message));

@@ -10,6 +10,7 @@ use axum::body::Body;
 use bramble_core::model::{AgentId, State, TaskId};
 use bramble_protocol::mesos::files::{FileEntry, FileReply, FileRequest, READ_BYTES_MAX};
 use bramble_protocol::message::StreamRequest;
+use bramble_protocol::operations as op;
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -87,7 +88,8 @@ impl SandboxFile {
 }
 
 /// `GET /files/{action}?path=`.
-pub(crate) async fn files(call: &RequestContext, action: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn files(call: &RequestContext, op: &op::MesosFiles) -> Result<Reply, ApiError> {
+    let action = op.action.as_str();
     let action = action.trim_end_matches(".json");
     if action == "debug" {
         let paths = call.api().store.read(sandboxes).into_keys();
@@ -96,7 +98,7 @@ pub(crate) async fn files(call: &RequestContext, action: &str) -> Result<Reply, 
     }
     let required =
         || ApiError::Argument("path is required; /files/debug lists the sandboxes".into());
-    let path = call.query.get("path").ok_or_else(required)?.trim_end_matches('/');
+    let path = op.path.as_deref().ok_or_else(required)?.trim_end_matches('/');
     let file = SandboxFile::find(call, path).ok_or_else(|| ApiError::TaskUnknown(path.into()))?;
     let body = match action {
         "browse" => match file.request(FileRequest::List).await? {
@@ -104,12 +106,10 @@ pub(crate) async fn files(call: &RequestContext, action: &str) -> Result<Reply, 
             FileReply::Data { .. } => return Err(ApiError::NoRoute),
         },
         // Without an offset, or with -1, the response has only the size.
-        "read" => match call.query.number("offset") {
+        "read" => match op.offset {
             None => json!({ "offset": file.read(0, 0).await?.1, "data": "" }),
             Some(offset) => {
-                let (data, size) = file
-                    .read(offset, call.query.number("length").unwrap_or(READ_BYTES_MAX))
-                    .await?;
+                let (data, size) = file.read(offset, op.length.unwrap_or(READ_BYTES_MAX)).await?;
                 // Clients add the length of the text to their offset, so each byte is one character.
                 json!({ "offset": offset.min(size), "data": data.into_iter().map(char::from).collect::<String>() })
             }

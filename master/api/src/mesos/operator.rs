@@ -33,9 +33,13 @@ pub(crate) fn redirect(call: &RequestContext) -> Reply {
     response
 }
 
-pub(crate) async fn teardown(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn teardown(
+    call: &RequestContext,
+    framework_id: Option<String>,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let form = Query::from_form(&String::from_utf8_lossy(&body::read(&call.headers, body).await?));
-    let id = form.get("frameworkId").or(call.query.get("frameworkId"));
+    let id = form.get("frameworkId").or(framework_id.as_deref());
     remove(call, id.ok_or_else(|| ApiError::Argument("frameworkId is required".into()))?).await?;
     Ok(reply::empty(StatusCode::OK))
 }

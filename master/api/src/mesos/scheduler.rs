@@ -12,7 +12,6 @@ use crate::transport::{accept, body};
 use axum::body::Body;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use bramble_core::level;
 use bramble_core::model::{FrameworkId, Role, role_at};
 use bramble_master::frameworks::{CallError, Calls};
 use bramble_master::propose::ProposeError;
@@ -143,7 +142,6 @@ async fn subscribe(
     let call::Subscription { id, mut info, suppressed_roles, credentials } = subscription;
     let call = &identify(call, credentials).await?;
     authorization::permit_name(call, "/")?;
-    call.require_level(level::FRAMEWORKS, "frameworks")?;
     let id = id.unwrap_or_else(|| FrameworkId::new(Uuid::new_v4().to_string()));
     let user = call.principal.user();
     info.principal = user.map(|login| login.name.clone());

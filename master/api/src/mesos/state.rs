@@ -15,6 +15,7 @@ use bramble_core::model::{
 use bramble_core::services::{self, DnsRecords, NodeAddress, ServiceTable};
 use bramble_master::frameworks::Connection;
 use bramble_protocol::mesos::VERSION as MESOS_VERSION;
+use bramble_protocol::operations as op;
 use http::StatusCode;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,7 +55,9 @@ struct Master {
 
 /// `GET /state`. An executor takes the node for its agent, and gets only the agent's description.
 pub(crate) fn state(call: &RequestContext) -> Result<Reply, ApiError> {
-    let Principal::Guest(task) = &call.principal else { return get(call, "state") };
+    let Principal::Guest(task) = &call.principal else {
+        return get(call, &op::MesosMaster::new("state"));
+    };
     let agent = call.api().store.read(|state| {
         let (_, task) = state.task(task.as_ref()?).filter(|entry| entry.0.owner.framework().is_some())?;
         let attributes = state.attributes_of(&task.agent_id);
@@ -64,13 +67,13 @@ pub(crate) fn state(call: &RequestContext) -> Result<Reply, ApiError> {
 }
 
 /// Serves a Mesos master endpoint.
-pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    let endpoint = MasterEndpoint::of(name).ok_or(ApiError::NoRoute)?;
+pub(crate) fn get(call: &RequestContext, op: &op::MesosMaster) -> Result<Reply, ApiError> {
+    let endpoint = MasterEndpoint::of(&op.what).ok_or(ApiError::NoRoute)?;
     let live = LiveAgents::of(call);
     let (masters, address) = (masters(call), call.shared.advertised_address());
     let connections = call.api().master()?.frameworks.connections();
-    let select = |mut all: Vec<Value>, parameter: &str, field: &str| {
-        all.retain(|item| call.query.get(parameter).is_none_or(|id| item[field] == id));
+    let select = |mut all: Vec<Value>, id: &Option<String>, field: &str| {
+        all.retain(|item| id.as_ref().is_none_or(|id| item[field] == *id));
         all
     };
     let body = call.api().store.read(|state| {
@@ -84,12 +87,12 @@ pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> 
                 "frameworks": view.frameworks(false),
             }),
             MasterEndpoint::Slaves => json!({
-                "slaves": select(view.slaves(), "slave_id", "id"),
+                "slaves": select(view.slaves(), &op.slave_id, "id"),
                 "recovered_slaves": [],
             }),
             MasterEndpoint::Frameworks => json!({
-                "frameworks": select(view.frameworks(true), "framework_id", "id"),
-                "completed_frameworks": select(view.completed_frameworks(), "framework_id", "id"),
+                "frameworks": select(view.frameworks(true), &op.framework_id, "id"),
+                "completed_frameworks": select(view.completed_frameworks(), &op.framework_id, "id"),
                 "unregistered_frameworks": [],
             }),
             MasterEndpoint::Tasks => {
@@ -100,9 +103,9 @@ pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> 
                         frameworks::all_tasks(framework).map(|task| frameworks::task(id, task)),
                     );
                 }
-                let all = select(select(all, "framework_id", "framework_id"), "task_id", "id");
-                let page = all.into_iter().skip(call.query.number("offset").unwrap_or(0));
-                let page = page.take(call.query.number("limit").unwrap_or(usize::MAX));
+                let all = select(select(all, &op.framework_id, "framework_id"), &op.task_id, "id");
+                let page = all.into_iter().skip(op.offset.unwrap_or(0) as usize);
+                let page = page.take(op.limit.unwrap_or(u32::MAX) as usize);
                 json!({ "tasks": page.collect::<Value>() })
             }
         }

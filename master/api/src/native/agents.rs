@@ -5,7 +5,6 @@ use crate::change;
 use crate::error::ApiError;
 use crate::marathon::tasks::active;
 use crate::transport::body;
-use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::model::{
@@ -14,26 +13,25 @@ use bramble_core::model::{
 };
 use bramble_core::volumes::evacuations;
 use bramble_protocol::native::{AgentPatch, AgentView, Amounts, DeviceView, HardwareView};
-use http::StatusCode;
 
 /// Maximum length of an attribute or role name, in bytes.
 const NAME_BYTES_MAX: usize = 255;
 /// Maximum length of an attribute value, in bytes.
 const VALUE_BYTES_MAX: usize = 1024;
 
-pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) fn list(call: &RequestContext) -> Result<Vec<AgentView>, ApiError> {
     let live = LiveAgents::of(call);
     let response = call.api().store.read(|state| views(state, &live));
-    Ok(reply::json(StatusCode::OK, &response))
+    Ok(response)
 }
 
-pub(crate) fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) fn one(call: &RequestContext, name: &str) -> Result<AgentView, ApiError> {
     let live = LiveAgents::of(call);
     let response = call.api().store.read(|state| {
         let agent = find(state, name)?;
         Ok::<_, ApiError>(view(state, agent, &live))
     })?;
-    Ok(reply::json(StatusCode::OK, &response))
+    Ok(response)
 }
 
 /// `PATCH agents/{agent}`: changes attributes and roles, and responds with the updated agent.
@@ -41,7 +39,7 @@ pub(crate) async fn change(
     call: &RequestContext,
     name: &str,
     body: Body,
-) -> Result<Reply, ApiError> {
+) -> Result<AgentView, ApiError> {
     let agent_id = call.api().store.read(|state| find(state, name).map(|a| a.id.clone()))?;
     let bytes = body::read(&call.headers, body).await?;
     let mut patch: AgentPatch = serde_json::from_slice(&bytes).map_err(|error| {

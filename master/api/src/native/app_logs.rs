@@ -6,15 +6,16 @@ use crate::authorization::app_of;
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::log_merge::{FollowEnd, LogItem, LogMerge, prefixed};
-use crate::transport::reply::{self, Reply};
+use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_core::model::{AppId, State, TaskId, role_at};
 use bramble_protocol::journal::{Activity, JournalFilter, Record};
 use bramble_protocol::logs::{LogLine, LogQuery, TaskSelector};
 use bramble_protocol::native::{EVENTS_MAX, LogRecord};
 use bramble_protocol::operations as op;
+use bramble_protocol::operations::content::Lines;
+use bramble_protocol::operations::content::Text;
 use futures_util::{Stream, StreamExt};
-use http::StatusCode;
 use std::io;
 
 /// Number of instance id characters in a line prefix.
@@ -25,7 +26,7 @@ pub(crate) fn logs_of_app(
     call: &RequestContext,
     id: &AppId,
     op: op::GetAppLogs,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<Text>, ApiError> {
     if !call.api().store.read(|state| state.apps.contains_key(id)) {
         return Err(ApiError::AppUnknown(id.clone()));
     }
@@ -43,7 +44,10 @@ pub(crate) fn logs_of_app(
     })))
 }
 
-pub(crate) async fn query(call: &RequestContext, op: op::QueryLogs) -> Result<Reply, ApiError> {
+pub(crate) async fn query(
+    call: &RequestContext,
+    op: op::QueryLogs,
+) -> Result<Typed<Lines<LogRecord>>, ApiError> {
     if op.source.is_empty() {
         return Err(ApiError::Argument("source must name an app or a task".into()));
     }
@@ -76,7 +80,7 @@ pub(crate) async fn query(call: &RequestContext, op: op::QueryLogs) -> Result<Re
         };
         (serde_json::to_string(&record).unwrap_or_default() + "\n").into()
     });
-    Ok(reply::typed(StatusCode::OK, "application/x-ndjson", lines))
+    Ok(Typed::stream(lines))
 }
 
 /// Agents do not know the user, so this is the only check for exited tasks.

@@ -4,36 +4,43 @@
 use crate::call::RequestContext;
 use crate::change::{self, StartedDeployment};
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
+use crate::transport::response::Typed;
 use bramble_core::command::Command;
 use bramble_core::deploy::{Progress, Stage, VersionProgress, progress};
 use bramble_core::model::{Deployment, DeploymentId, RollbackReason, State};
 use bramble_protocol::native::{DeploymentView, InstanceSetView, RollbackView, RolloutView};
+use bramble_protocol::rest::deployment::DeploymentResult;
 use bramble_protocol::timestamp;
 use http::StatusCode;
 
-pub(crate) fn deployments(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) fn deployments(call: &RequestContext) -> Result<Vec<DeploymentView>, ApiError> {
     let all: Vec<DeploymentView> =
         call.api().store.read(|state| state.deployments.values().map(|d| view(d, state)).collect());
-    Ok(reply::json(StatusCode::OK, &all))
+    Ok(all)
 }
 
 /// Promotes a canary or blue/green deployment, so that the new versions replace the old ones.
-pub(crate) async fn promote(call: &RequestContext, id: String) -> Result<Reply, ApiError> {
+pub(crate) async fn promote(
+    call: &RequestContext,
+    id: String,
+) -> Result<Typed<DeploymentResult>, ApiError> {
     let id = DeploymentId::new(id);
     let version = call.api().store.read(|state| state.deployments.get(&id).map(|d| d.version));
     let version = version.ok_or_else(|| ApiError::DeploymentUnknown(id.clone()))?;
     change::commit(call, Command::Promote { id: id.clone() }).await?;
     tracing::info!(deployment_id = %id, "deployment promoted");
-    Ok(change::result(StatusCode::OK, &StartedDeployment { id, version }))
+    Ok(change::typed_result(StatusCode::OK, &StartedDeployment { id, version }))
 }
 
 /// Withdraws a canary or blue/green deployment and keeps the old versions. Responds with the
 /// rollback deployment.
-pub(crate) async fn withdraw(call: &RequestContext, id: String) -> Result<Reply, ApiError> {
+pub(crate) async fn withdraw(
+    call: &RequestContext,
+    id: String,
+) -> Result<Typed<DeploymentResult>, ApiError> {
     let id = DeploymentId::new(id);
     let started = change::roll_back(call, id, RollbackReason::Withdrawn).await?;
-    Ok(change::result(StatusCode::OK, &started))
+    Ok(change::typed_result(StatusCode::OK, &started))
 }
 
 fn view(deployment: &Deployment, state: &State) -> DeploymentView {

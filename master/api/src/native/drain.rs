@@ -4,7 +4,6 @@ use super::agents::{drain_state, find};
 use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
 use bramble_core::command::{Command, FrameworkChange, VolumeChange};
 use bramble_core::deploy::{self, DrainStatus, RemainingTask};
 use bramble_core::model::{AgentId, Goal, Instance, State};
@@ -13,9 +12,8 @@ use bramble_core::volumes::{evacuations, move_to_retry};
 use bramble_protocol::native::{BlockedVolume, DrainTask, DrainView};
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
-use http::StatusCode;
 
-pub(crate) fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) fn one(call: &RequestContext, name: &str) -> Result<DrainView, ApiError> {
     let mut response = call.api().store.read(|state| view(state, name))?;
     if let Ok(leader) = call.api().leader()
         && response.since.is_some()
@@ -27,19 +25,16 @@ pub(crate) fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> 
     if !response.images.is_empty() {
         response.state = "draining".into();
     }
-    Ok(reply::json(StatusCode::OK, &response))
+    Ok(response)
 }
 
 pub(crate) async fn start_drain(
     call: &RequestContext,
     op: &op::DrainAgent,
-) -> Result<Reply, ApiError> {
+) -> Result<DrainView, ApiError> {
     let store = &call.api().store;
     let agent_id = store.read(|state| find(state, &op.agent).map(|agent| agent.id.clone()))?;
     tracing::info!(%agent_id, draining = true, "changing agent drain state");
-    if op.move_volumes {
-        super::volumes::require_level(call)?;
-    }
     change::commit(call, Command::Drain { agent_id: agent_id.clone() }).await?;
     if op.move_volumes {
         let evacuate = VolumeChange::Evacuate { agent_id: agent_id.clone() };
@@ -62,7 +57,7 @@ pub(crate) async fn start_drain(
     one(call, &op.agent)
 }
 
-pub(crate) async fn undrain(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn undrain(call: &RequestContext, name: &str) -> Result<DrainView, ApiError> {
     let agent_id =
         call.api().store.read(|state| find(state, name).map(|agent| agent.id.clone()))?;
     tracing::info!(%agent_id, draining = false, "changing agent drain state");

@@ -3,18 +3,19 @@
 use super::parse_time;
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
 use bramble_core::model::State;
 use bramble_protocol::journal::{Activity, Actor, JournalEntry, JournalFilter};
 use bramble_protocol::native::{EVENTS_DEFAULT, EVENTS_MAX, EventView};
 use bramble_protocol::operations as op;
-use http::StatusCode;
 use tokio::sync::Semaphore;
 
 /// A query may read the whole journal, so concurrent ones would only take memory and threads.
 static QUERIES: Semaphore = Semaphore::const_new(2);
 
-pub(crate) async fn list(call: &RequestContext, op: op::ListEvents) -> Result<Reply, ApiError> {
+pub(crate) async fn list(
+    call: &RequestContext,
+    op: op::ListEvents,
+) -> Result<Vec<EventView>, ApiError> {
     let op::ListEvents { since, until, app, node, user, severity, limit } = op;
     let limit = limit.unwrap_or(EVENTS_DEFAULT);
     if limit > EVENTS_MAX {
@@ -36,7 +37,7 @@ pub(crate) async fn list(call: &RequestContext, op: op::ListEvents) -> Result<Re
     };
     let entries = query(call, filter, limit as usize).await.into_iter().rev();
     let views = entries.map(|entry| call.api().store.read(|state| view(state, entry)));
-    Ok(reply::json(StatusCode::OK, &Vec::from_iter(views)))
+    Ok(Vec::from_iter(views))
 }
 
 /// Returns the latest entries that the client may read, newest first.

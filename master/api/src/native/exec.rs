@@ -7,13 +7,13 @@ use crate::authorization;
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::limits::LINGER_TIMEOUT;
-use crate::transport::reply::{self, Reply};
-use bramble_core::level;
-use bramble_core::model::{State, TaskId};
+use crate::transport::response::Typed;
+use bramble_core::model::TaskId;
 use bramble_master::streams::AgentStream;
 use bramble_protocol::message::{Builtin, ExecOptions, StreamRequest};
 use bramble_protocol::native::EXEC_UPGRADE;
 use bramble_protocol::operations as op;
+use bramble_protocol::operations::content::Empty;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -32,7 +32,7 @@ pub(crate) async fn exec(
     call: &RequestContext,
     op: op::ExecInTask,
     upgrade: Option<OnUpgrade>,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<Empty>, ApiError> {
     let upgrade = upgrade
         .filter(|_| is_exec_upgrade(&call.headers))
         .ok_or(ApiError::UpgradeNeeded(EXEC_UPGRADE))?;
@@ -51,7 +51,7 @@ pub(crate) async fn exec(
             }
         }
     });
-    let mut response = reply::empty(StatusCode::SWITCHING_PROTOCOLS);
+    let mut response = Typed::empty(StatusCode::SWITCHING_PROTOCOLS);
     let headers = response.headers_mut();
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(header::UPGRADE, HeaderValue::from_static(EXEC_UPGRADE));
@@ -86,13 +86,6 @@ pub(super) async fn begin(
         // Users know the tasks of jobs and frameworks by other names.
         let id = Some(target.task_id.as_str()).filter(|id| TaskId::is_of_app(id));
         return Err(ApiError::NotRunning(id.unwrap_or(name).into()));
-    }
-    let is_supported =
-        |state: &State| state.agent_supports(&target.agent_id, level::DOCKER_LIFECYCLE);
-    if !options.is_default() && !call.api().store.read(is_supported) {
-        return Err(ApiError::Argument(
-            "this needs a newer version of bramble on the masters and on the task's node".into(),
-        ));
     }
     let request = StreamRequest::Exec {
         task_id: target.task_id.clone(),

@@ -6,6 +6,7 @@
 use crate::call::RequestContext;
 use crate::transport::reply::{self, Reply};
 use bramble_core::model::{AgentId, App, Ineligibility, Offer, State};
+use bramble_core::remedy::Remedy;
 use bramble_core::scheduler::{Forecast, INSTANCES_CONSIDERED_MAX, Reason, forecast};
 use bramble_protocol::native::{ForecastView, ObstacleView, PlacementView, ReasonView};
 use http::StatusCode;
@@ -26,10 +27,6 @@ pub(crate) fn dry_run(call: &RequestContext, app: &App) -> Reply {
 pub(super) fn without_addresses(call: &RequestContext) -> BTreeMap<AgentId, Reason> {
     call.shared.api.store.read(|state| {
         let reason = |(id, lack): (AgentId, Ineligibility)| match lack {
-            Ineligibility::NetworksUnsupported if state.overlay.since.is_some() => {
-                let host = state.agents.get(&id)?.name.clone();
-                Some((id, Reason::NetworksUnsupported { host }))
-            }
             // No node has a subnet until the first network is created.
             Ineligibility::AddressesExhausted { subnet } if state.overlay.range.is_some() => {
                 Some((id, Reason::AddressesExhausted { subnet }))
@@ -89,24 +86,24 @@ pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView
 }
 
 fn reason(state: &State, app: &App, agent: &AgentId, reason: &Reason) -> ReasonView {
-    let (missing, change) = match reason {
+    let (missing, steps) = match reason {
         Reason::InsufficientPorts { missing, .. } => held_port(state, agent, missing),
         _ => None,
     }
-    .unwrap_or_else(|| (reason.describe(), reason.suggested_fix()));
+    .unwrap_or_else(|| (reason.describe(), reason.remedy()));
     let keys = match reason {
         Reason::InsufficientMemory { .. } => Some("mem_reservation"),
         Reason::InsufficientCpus { .. } => Some("deploy.resources.reservations.cpus"),
         _ => None,
     };
     let keys = keys.filter(|_| app.policy().project().is_some());
-    let change =
-        keys.map(|keys| format!("{change} (in the Compose file: {keys})")).unwrap_or(change);
-    ReasonView { reason: reason.as_str().into(), missing, change }
+    let change = keys
+        .map_or_else(|| steps.to_string(), |keys| format!("{steps} (in the Compose file: {keys})"));
+    ReasonView { reason: reason.as_str().into(), missing, change, steps }
 }
 
 /// Describes which app holds a required port on an agent, and suggests a fix.
-fn held_port(state: &State, agent: &AgentId, missing: &[u16]) -> Option<(String, String)> {
+fn held_port(state: &State, agent: &AgentId, missing: &[u16]) -> Option<(String, Remedy)> {
     let (port, holder) = missing.iter().find_map(|port| {
         let mut tasks = state.tasks_on(agent);
         tasks.find(|(_, task)| task.ports.contains(port)).map(|(instance, _)| (port, instance))
@@ -114,7 +111,8 @@ fn held_port(state: &State, agent: &AgentId, missing: &[u16]) -> Option<(String,
     let missing = format!("host port {port} is in use by {}", holder.app_id);
     Some((
         missing,
-        "only one task per node can use a host port: use port 0 (any free port), or add nodes"
-            .into(),
+        Remedy::edit(
+            "only one task per node can use a host port: use port 0 (any free port), or add nodes",
+        ),
     ))
 }

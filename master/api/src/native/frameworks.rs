@@ -6,10 +6,8 @@ use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
 use crate::transport::body;
-use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::{Command, FrameworkChange, FrameworkRejection};
-use bramble_core::level;
 use bramble_core::model::{
     BYTES_PER_MIB, Framework, FrameworkId, FrameworkTask, MesosState, ROLE_ANY, Resources,
     RoleSettings, State,
@@ -20,7 +18,6 @@ use bramble_master::propose::ProposeError;
 use bramble_protocol::mesos::call::is_role;
 use bramble_protocol::native::{FrameworkTaskView, FrameworkView, Quota, RoleUpdate, RoleView};
 use bramble_protocol::operations as op;
-use http::StatusCode;
 use std::collections::BTreeSet;
 
 /// The range of a role's weight.
@@ -113,18 +110,21 @@ fn selected_tasks(
     Ok(tasks.map(|(id, framework, task)| (id.clone(), task_view(state, framework, task))).collect())
 }
 
-pub(crate) fn tasks(call: &RequestContext, op: &op::ListFrameworkTasks) -> Result<Reply, ApiError> {
+pub(crate) fn tasks(
+    call: &RequestContext,
+    op: &op::ListFrameworkTasks,
+) -> Result<Vec<FrameworkTaskView>, ApiError> {
     let tasks = call
         .api()
         .store
         .read(|state| selected_tasks(state, op.id.as_deref(), op.framework.as_deref()))?;
-    Ok(reply::json(StatusCode::OK, &Vec::from_iter(tasks.into_iter().map(|task| task.1))))
+    Ok(Vec::from_iter(tasks.into_iter().map(|task| task.1)))
 }
 
 pub(crate) async fn kill(
     call: &RequestContext,
     op: &op::KillFrameworkTask,
-) -> Result<Reply, ApiError> {
+) -> Result<FrameworkTaskView, ApiError> {
     let task_id = Some(op.id.as_str())
         .filter(|id| !id.is_empty())
         .ok_or_else(|| ApiError::Argument("id is required".into()))?;
@@ -147,10 +147,10 @@ pub(crate) async fn kill(
         Command::ChangeFramework { id, change: FrameworkChange::Kill { task_id: task_id.into() } },
     )
     .await?;
-    Ok(reply::json(StatusCode::OK, &task))
+    Ok(task)
 }
 
-pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) fn get(call: &RequestContext, name: &str) -> Result<FrameworkView, ApiError> {
     let connections = call.api().master()?.frameworks.connections();
     call.api().store.read(|state| {
         let (id, framework) =
@@ -158,14 +158,11 @@ pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> 
         let task = |task| task_view(state, framework, task);
         let completed = framework.completed.iter().rev().map(|entry| (&entry.0, &entry.1));
         let tasks = framework.tasks.iter().chain(completed).map(task).collect();
-        Ok(reply::json(
-            StatusCode::OK,
-            &FrameworkView { tasks, ..view(state, (id, framework), connections.get(id)) },
-        ))
+        Ok(FrameworkView { tasks, ..view(state, (id, framework), connections.get(id)) })
     })
 }
 
-pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<FrameworkView, ApiError> {
     let (id, response) = (call.api().store.read(|state| find(state, name))?, get(call, name)?);
     change::commit(call, Command::ChangeFramework { id, change: FrameworkChange::Remove }).await?;
     Ok(response)
@@ -209,7 +206,7 @@ pub(crate) async fn put_role(
     call: &RequestContext,
     name: &str,
     body: Body,
-) -> Result<Reply, ApiError> {
+) -> Result<RoleView, ApiError> {
     let update = serde_json::from_value(body::any_json(&call.headers, body).await?);
     let RoleUpdate { weight, quota, mounts } =
         update.map_err(|error| ApiError::Argument(error.to_string()))?;
@@ -241,18 +238,17 @@ pub(crate) async fn put_role(
         is_valid.then(|| (path.to_string(), path != text)).ok_or_else(error)
     };
     let host_paths = mounts.iter().map(mount).collect::<Result<_, _>>()?;
-    call.require_level(level::FRAMEWORKS, "weights and quotas")?;
     let settings =
         RoleSettings { weight_milli: (weight * 1000.0).round() as u32, quota, host_paths };
     change::commit(call, Command::PutRole { name: name.into(), settings }).await?;
     let role = call.api().store.read(|state| role_view(state, &Holdings::of(state), name));
-    Ok(reply::json(StatusCode::OK, &role))
+    Ok(role)
 }
 
-pub(crate) fn list(call: &RequestContext) -> Reply {
-    reply::json(StatusCode::OK, &views(call))
+pub(crate) fn list(call: &RequestContext) -> Vec<FrameworkView> {
+    views(call)
 }
 
-pub(crate) fn roles(call: &RequestContext) -> Reply {
-    reply::json(StatusCode::OK, &call.api().store.read(role_views))
+pub(crate) fn roles(call: &RequestContext) -> Vec<RoleView> {
+    call.api().store.read(role_views)
 }

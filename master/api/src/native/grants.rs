@@ -4,25 +4,21 @@ use super::{invalid, parse, users};
 use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::Command;
-use bramble_core::level;
 use bramble_core::model::{GRANTS_MAX, Grant};
 use bramble_protocol::native::{GrantChange, GrantView};
-use http::StatusCode;
 
-pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) fn list(call: &RequestContext) -> Result<Vec<GrantView>, ApiError> {
     let all = call.api().store.read(|state| state.grants.clone());
     let views = all.iter().flat_map(|(group, grants)| {
         grants.iter().map(|grant| GrantView { group: group.to_string(), grant: grant.to_string() })
     });
-    Ok(reply::json(StatusCode::OK, &Vec::from_iter(views)))
+    Ok(Vec::from_iter(views))
 }
 
-pub(crate) async fn change(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn change(call: &RequestContext, body: Body) -> Result<(), ApiError> {
     let GrantChange { group, add, remove } = parse(call, body).await?;
-    call.require_level(level::DEPLOY_ROLE, "grants")?;
     let grants = |field, texts: Vec<String>| {
         texts
             .iter()
@@ -49,5 +45,5 @@ pub(crate) async fn change(call: &RequestContext, body: Body) -> Result<Reply, A
     add.iter().for_each(|grant| call.audit.mention(&format!("+{grant}")));
     remove.iter().for_each(|grant| call.audit.mention(&format!("-{grant}")));
     change::commit(call, Command::ChangeGrants { group, add, remove }).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }

@@ -2,20 +2,18 @@
 
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
 use bramble_core::model::{AppId, AppRecord, AuditEntry, AuditRecord};
 use bramble_protocol::native::{AppChange, AppHistory};
 use bramble_protocol::rest::app::differences;
 use bramble_protocol::timestamp;
-use http::StatusCode;
 
-pub(crate) fn history(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
+pub(crate) fn history(call: &RequestContext, id: &AppId) -> Result<AppHistory, ApiError> {
     let response = call.api().store.read(|state| {
         let record = state.app(id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
         let changes = record.notes.iter().rev().map(|note| change(record, note)).collect();
         Ok::<_, ApiError>(AppHistory { changes })
     })?;
-    Ok(reply::json(StatusCode::OK, &response))
+    Ok(response)
 }
 
 fn change(record: &AppRecord, note: &AuditRecord) -> AppChange {

@@ -3,32 +3,33 @@
 use super::parse;
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
 use crate::{authorization, change};
 use axum::body::Body;
 use bramble_core::command::{AppChange, Command, Rejection};
-use bramble_core::level;
+use bramble_core::level::Gate;
 use bramble_core::model::{App, AppId, AppRecord, GroupId, State, UpdateOutcome};
 use bramble_core::scaling::is_preemptible;
 use bramble_master::image_updates::{self, new_watch, prepare, resolve_all};
 use bramble_master::propose::ProposeError;
+use bramble_protocol::native::ResolvedImage;
 use bramble_protocol::native::{
     AppImage, PullPolicy, PullRequest, StartedUpdate, UpdateState, UpdateView,
 };
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
-use http::StatusCode;
 
 /// Maximum number of images in one request.
 const IMAGES_MAX: usize = 1000;
-const FEATURES: &str = "image updates";
 
 /// `POST pulls`.
-pub(crate) async fn pull(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn pull(
+    call: &RequestContext,
+    body: Body,
+) -> Result<Vec<ResolvedImage>, ApiError> {
     let request: PullRequest = parse(call, body).await?;
-    call.require_level(level::DOCKER_LIFECYCLE, FEATURES)?;
-    if request.policy == PullPolicy::Check {
-        call.require_level(level::KEPT_DIGESTS, "checks for updates")?;
+    let has_checks = call.api().store.read(|state| state.supports(Gate::KeptDigests));
+    if request.policy == PullPolicy::Check && !has_checks {
+        return Err(ApiError::UpgradeFirst("checks for updates"));
     }
     if request.images.len() > IMAGES_MAX {
         return Err(ApiError::Argument(format!(
@@ -36,16 +37,15 @@ pub(crate) async fn pull(call: &RequestContext, body: Body) -> Result<Reply, Api
         )));
     }
     authorization::permit_lookups(call, &request.images)?;
-    let resolved = resolve_all(&call.api().leader()?, request).await;
-    Ok(reply::json(StatusCode::OK, &resolved?))
+    Ok(resolve_all(&call.api().leader()?, request).await?)
 }
 
-pub(crate) fn list(call: &RequestContext) -> Reply {
+pub(crate) fn list(call: &RequestContext) -> Vec<AppImage> {
     let images: Vec<AppImage> = call.api().store.read(|state| {
         let apps = state.apps.values().map(|record| &*record.app);
         apps.flat_map(|app| app.tagged_images().map(move |image| view(state, app, image))).collect()
     });
-    reply::json(StatusCode::OK, &images)
+    images
 }
 
 fn view(state: &State, app: &App, image: String) -> AppImage {
@@ -81,7 +81,7 @@ fn update_view(record: &AppRecord) -> Option<UpdateView> {
         failure,
         previous_version: timestamp::format(update.previous),
         may_migrate_data: record.app.may_migrate_data(),
-        restore_commands: update.data_commands().collect(),
+        restore_commands: update.data_rollbacks().map(|operation| operation.to_string()).collect(),
     })
 }
 
@@ -91,8 +91,7 @@ pub(crate) async fn update(
     call: &RequestContext,
     id: &AppId,
     op: &op::UpdateAppImages,
-) -> Result<Reply, ApiError> {
-    call.require_level(level::DOCKER_LIFECYCLE, FEATURES)?;
+) -> Result<StartedUpdate, ApiError> {
     let leader = call.api().leader()?;
     let group = GroupId::new(id.as_str());
     let selected = |state: &State| {
@@ -141,7 +140,9 @@ pub(crate) async fn update(
         };
         let (change, update) = prepare(&leader, updated, Some(&watch)).await?;
         response.previous_version = (app.id == *id).then(|| timestamp::format(update.previous));
-        response.restore_commands.extend(update.data_commands());
+        response
+            .restore_commands
+            .extend(update.data_rollbacks().map(|operation| operation.to_string()));
         changes.push(change);
     }
     let command = Command::ChangeApps {
@@ -152,5 +153,5 @@ pub(crate) async fn update(
     let committed = change::commit_for(call, command, true).await?;
     response.version =
         timestamp::format(change::started(call.api(), watch.deployment_id, &committed).version);
-    Ok(reply::json(StatusCode::OK, &response))
+    Ok(response)
 }

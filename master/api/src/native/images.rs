@@ -10,19 +10,19 @@ use crate::change;
 use crate::error::ApiError;
 use crate::limits::{AGENT_CONNECT_TIMEOUT, AGENT_POLL_INTERVAL, LOAD_LINES_BUFFERED_MAX};
 use crate::transport::body;
-use crate::transport::reply::{self, Reply};
+use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_core::command::Command;
-use bramble_core::level;
 use bramble_core::model::{AgentId, App, State, qualified_name};
 use bramble_master::streams::AgentStream;
 use bramble_net::read_frame;
 use bramble_protocol::message::{ImageSummary, LoadProgress, StreamRequest};
+use bramble_protocol::native::RemovedImages;
 use bramble_protocol::native::{ImageView, LoadLine};
 use bramble_protocol::operations as op;
+use bramble_protocol::operations::content::Lines;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use http::StatusCode;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -34,8 +34,8 @@ use tokio::sync::mpsc;
 const ABORTED: u32 = 1;
 
 /// `GET images`: the images of the connected agents. Agents that do not respond are omitted.
-pub(crate) async fn list(call: &RequestContext) -> Result<Reply, ApiError> {
-    Ok(reply::json(StatusCode::OK, &all(call).await))
+pub(crate) async fn list(call: &RequestContext) -> Result<Vec<ImageView>, ApiError> {
+    Ok(all(call).await)
 }
 
 /// Returns the images on the connected agents.
@@ -82,7 +82,7 @@ pub(crate) async fn load(
     call: &RequestContext,
     archive: Body,
     op: op::LoadImage,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<Lines<LoadLine>>, ApiError> {
     if call.shared.is_trial {
         return Err(ApiError::Forbidden(
             "a node in trial mode (--isolation none) cannot run images",
@@ -91,9 +91,7 @@ pub(crate) async fn load(
     let name = op.name.filter(|name| !name.is_empty());
     let file = op.file.filter(|file| !file.is_empty());
     let reserved = Vec::from_iter(reserved_images(call));
-    let has_options = name.is_some() || file.is_some() || !reserved.is_empty();
-    let may_fall_back = name.is_none() && file.is_some() && reserved.is_empty();
-    let named_request = StreamRequest::LoadNamed { name, file, reserved };
+    let request = StreamRequest::LoadNamed { name, file, reserved };
     let (agents, all_agents) = match &op.agent {
         Some(agent) => (vec![find_agent(call, agent)?], false),
         None => (wait_for_agents(call).await?, true),
@@ -101,16 +99,7 @@ pub(crate) async fn load(
     let mut opened = Vec::new();
     let mut unreachable = Vec::new();
     for agent in agents {
-        let mut stream = if has_options {
-            open(call.api(), &agent, named_request.clone()).await
-        } else {
-            open(call.api(), &agent, StreamRequest::LoadImage).await
-        };
-        if stream.is_err() && may_fall_back {
-            // Fall back for older agents, which only read image names from the archive.
-            stream = open(call.api(), &agent, StreamRequest::LoadImage).await;
-        }
-        match stream {
+        match open(call.api(), &agent, request.clone()).await {
             Ok(stream) => opened.push((agent, stream)),
             // When the agent reconnects, it fetches images from the others on demand.
             Err(error) if all_agents => unreachable.push((agent, error)),
@@ -135,7 +124,7 @@ struct NameRecorder {
 /// Records in the cluster state which digests the loaded names refer to from now on.
 async fn record_names(recorder: &NameRecorder, images: &[ImageView]) {
     let api = &recorder.shared.api;
-    if images.is_empty() || !api.store.read(|state| state.supports(level::IMAGE_NAMES)) {
+    if images.is_empty() {
         return;
     }
     let mut names: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -143,9 +132,7 @@ async fn record_names(recorder: &NameRecorder, images: &[ImageView]) {
         names.entry(image.reference.clone()).or_default().insert(image.digest.clone());
     }
     let Ok(master) = api.master() else { return };
-    let by_operator =
-        recorder.by_operator && api.store.read(|state| state.supports(level::DEPLOY_ROLE));
-    let command = Command::NameImages { images: names, by_operator };
+    let command = Command::NameImages { images: names, by_operator: recorder.by_operator };
     if let Err(error) = change::with_propose_timeout(master.propose.propose(command)).await {
         tracing::warn!(%error, "failed to record image names, unreachable agents may keep using an older image");
     }
@@ -157,7 +144,7 @@ pub(crate) async fn remove(
     call: &RequestContext,
     name: &str,
     force: bool,
-) -> Result<Reply, ApiError> {
+) -> Result<RemovedImages, ApiError> {
     if reserved_images(call).contains(&qualified_name(name)) {
         return Err(ApiError::Forbidden(
             "this image runs with the cluster's own secrets, so only an administrator can remove it",
@@ -175,11 +162,11 @@ pub(crate) async fn remove(
     if images.is_empty() {
         return Err(ApiError::ImageUnknown(name.into()));
     }
-    Ok(reply::json(StatusCode::OK, &images))
+    Ok(images)
 }
 
 /// `DELETE images`: removes all images that no version of any app uses.
-pub(crate) async fn prune(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) async fn prune(call: &RequestContext) -> Result<RemovedImages, ApiError> {
     let agents = call.api().streams.trusted();
     let agent_images =
         |agent| query_agent::<Vec<ImageSummary>>(call.api(), agent, StreamRequest::ListImages);
@@ -190,7 +177,7 @@ pub(crate) async fn prune(call: &RequestContext) -> Result<Reply, ApiError> {
     let unused: Vec<String> =
         agent_images.into_iter().filter(|name| !referenced.contains(name)).collect();
     let images = if unused.is_empty() { BTreeMap::new() } else { remove_all(call, unused).await? };
-    Ok(reply::json(StatusCode::OK, &images))
+    Ok(images)
 }
 
 /// Returns the fully qualified image names used by any job, stored project, or version of an app or pod.
@@ -228,7 +215,7 @@ async fn remove_all(
     if let (true, Some(last_error)) = (images.is_empty(), last_error) {
         return Err(last_error);
     }
-    if !images.is_empty() && call.api().store.read(|state| state.supports(level::IMAGE_NAMES)) {
+    if !images.is_empty() {
         let names = images.keys().map(|name| (name.clone(), BTreeSet::new())).collect();
         change::commit(call, Command::NameImages { images: names, by_operator: false }).await?;
     }
@@ -241,7 +228,7 @@ pub(super) async fn upload(
     agents: Vec<AgentId>,
     request: StreamRequest,
     archive: Body,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<Lines<LoadLine>>, ApiError> {
     let mut opened = Vec::new();
     for agent in agents {
         let stream = open(call.api(), &agent, request.clone()).await?;
@@ -256,7 +243,7 @@ fn start_upload(
     agents: Vec<(AgentId, AgentStream)>,
     archive: Body,
     names: Option<NameRecorder>,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<Lines<LoadLine>>, ApiError> {
     let permit = stream_permit(&call.shared)?;
     let (mut upload, mut receivers) = (Upload::default(), Vec::new());
     for (agent, AgentStream { send, receive }) in agents {
@@ -280,7 +267,7 @@ fn start_upload(
         text.push(b'\n');
         Some((Ok::<_, Infallible>(Bytes::from(text)), output))
     });
-    Ok(reply::typed(StatusCode::OK, "application/x-ndjson", Body::from_stream(body)))
+    Ok(Typed::stream(Body::from_stream(body)))
 }
 
 /// Waits until at least one agent is connected, and returns the connected agents.

@@ -3,10 +3,8 @@
 use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
 use bramble_core::alerts::AlertSubject;
 use bramble_core::command::Command;
-use bramble_core::level;
 use bramble_core::model::{NodeId, NodeRole, NodeTombstone, State, is_contents_secret};
 use bramble_core::model::{REGISTRY_SECRETS_PREFIX, RegistryName};
 use bramble_master::node_tls::replace_https_ca;
@@ -16,7 +14,6 @@ use bramble_protocol::{
     ACME_ACCOUNT, ACME_CERTIFICATE_PREFIX, ACME_ORDERS, FIRST_USER_CODE, HTTPS_CA_SECRET,
     is_cluster_secret,
 };
-use http::StatusCode;
 use std::time::Duration;
 
 const ROTATION_TIMEOUT: Duration = Duration::from_secs(20);
@@ -42,8 +39,7 @@ pub(super) async fn settle(call: &RequestContext) {
 pub(crate) async fn rotate_keys(
     call: &RequestContext,
     lost: Option<&str>,
-) -> Result<Reply, ApiError> {
-    call.require_level(level::KEY_ROTATION, "key rotations")?;
+) -> Result<RotatedKeys, ApiError> {
     let store = &call.api().store;
     let tombstone = |id| {
         store.read(|state| state.removed.get(&NodeId::new(id)).cloned()).ok_or_else(|| {
@@ -84,7 +80,7 @@ pub(crate) async fn rotate_keys(
         let name = |id: &NodeId| AlertSubject::node(state, &id.agent()).name().to_string();
         state.rotations.outdated.iter().map(name).collect()
     });
-    Ok(reply::json(StatusCode::OK, &report))
+    Ok(report)
 }
 
 /// A host that has rejoined under its name, as a VPS does when it becomes restricted, may have lost its earlier keys too.

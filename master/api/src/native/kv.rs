@@ -7,17 +7,18 @@ use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
 use crate::transport::body;
-use crate::transport::reply::{self, Reply};
+use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_core::command::{Command, KeyError, KvCommand};
 use bramble_core::event::Event;
 use bramble_core::kv::{KeyFilter, normalize};
-use bramble_core::level;
 use bramble_core::model::{Role, SpaceId};
 use bramble_master::propose::ProposeError;
 use bramble_protocol::etcd::{Parameters, Response, SpaceView};
+use bramble_protocol::operations as op;
+use bramble_protocol::operations::content::Lines;
 use futures_util::StreamExt;
-use http::{Method, StatusCode};
+use http::Method;
 
 impl From<KeyError> for ApiError {
     fn from(error: KeyError) -> Self {
@@ -25,9 +26,9 @@ impl From<KeyError> for ApiError {
     }
 }
 
-/// Returns the key space in the query, if the client has `role` for it.
-fn space(call: &RequestContext, role: Role) -> Result<SpaceId, ApiError> {
-    let space = call.query.get("space").and_then(SpaceId::parse).ok_or_else(|| {
+/// Returns a key space, if the client has `role` for it.
+fn space(call: &RequestContext, name: &str, role: Role) -> Result<SpaceId, ApiError> {
+    let space = SpaceId::parse(name).ok_or_else(|| {
         let forms = "host, network:NAME, group:/ or group:/NAME for a top-level group";
         ApiError::Argument(format!("space must be {forms}"))
     })?;
@@ -35,12 +36,17 @@ fn space(call: &RequestContext, role: Role) -> Result<SpaceId, ApiError> {
     Ok(space)
 }
 
-fn target(call: &RequestContext, role: Role) -> Result<(SpaceId, String, Parameters), ApiError> {
-    let (space, key) = (space(call, role)?, normalize(call.query.get("key").unwrap_or_default()));
+/// The conditions have etcd's names and errors, so the parser of its endpoint reads them.
+fn target(
+    call: &RequestContext,
+    (name, key): (&str, &str),
+    role: Role,
+) -> Result<(SpaceId, String, Parameters), ApiError> {
+    let (space, key) = (space(call, name, role)?, normalize(key));
     Ok((space, key, Parameters::parse(call.query.pairs(), call.method == Method::GET)?))
 }
 
-pub(crate) fn spaces(call: &RequestContext) -> Reply {
+pub(crate) fn spaces(call: &RequestContext) -> Vec<SpaceView> {
     let spaces = call.shared.api.store.read(|state| state.kv.spaces.clone());
     let visible = spaces.iter().filter(|(id, _)| permit_key_space(call, id, Role::View).is_ok());
     let views = visible.map(|(id, space)| SpaceView {
@@ -49,23 +55,30 @@ pub(crate) fn spaces(call: &RequestContext) -> Reply {
         bytes: space.bytes,
         index: space.index,
     });
-    reply::json(StatusCode::OK, &views.collect::<Vec<_>>())
+    views.collect::<Vec<_>>()
 }
 
-pub(crate) async fn remove_space(call: &RequestContext) -> Result<Reply, ApiError> {
-    commit(call, KvCommand::RemoveSpace(space(call, Role::Operate)?)).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+pub(crate) async fn remove_space(call: &RequestContext, name: &str) -> Result<(), ApiError> {
+    commit(call, KvCommand::RemoveSpace(space(call, name, Role::Operate)?)).await?;
+    Ok(())
 }
 
-pub(crate) fn get(call: &RequestContext) -> Result<Reply, ApiError> {
-    let ((space, key, parameters), store) = (target(call, Role::View)?, &call.shared.api.store);
+pub(crate) fn get(call: &RequestContext, op: &op::GetKey) -> Result<Response, ApiError> {
+    let ((space, key, parameters), store) = (
+        target(call, (&op.space, op.key.as_deref().unwrap_or_default()), Role::View)?,
+        &call.shared.api.store,
+    );
     let node = store.read(|state| state.kv.space(&space).get(&key, parameters.recursive))?;
-    Ok(reply::json(StatusCode::OK, &Response::of_read(&node, store.now())))
+    Ok(Response::of_read(&node, store.now()))
 }
 
 /// `PUT` and `DELETE kv/keys?space=&key=`. The body is the value.
-pub(crate) async fn write(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
-    let (space, key, mut parameters) = target(call, Role::Operate)?;
+pub(crate) async fn write(
+    call: &RequestContext,
+    key: (&str, &str),
+    body: Body,
+) -> Result<Response, ApiError> {
+    let (space, key, mut parameters) = target(call, key, Role::Operate)?;
     let value = String::from_utf8(body::read(&call.headers, body).await?);
     let value = value.map_err(|_| ApiError::Argument("the value must be UTF-8 text".into()))?;
     if !value.is_empty() {
@@ -77,18 +90,21 @@ pub(crate) async fn write(call: &RequestContext, body: Body) -> Result<Reply, Ap
     let Some(Event::KeyChanged { change, .. }) = events.first() else {
         return Err(ApiError::ProposeTimeout);
     };
-    Ok(reply::json(StatusCode::OK, &Response::of_change(change, call.api().store.now())))
+    Ok(Response::of_change(change, call.api().store.now()))
 }
 
 async fn commit(call: &RequestContext, command: KvCommand) -> Result<Vec<Event>, ApiError> {
-    call.require_level(level::KV, "keys")?;
     Ok(change::commit(call, Command::Kv(command)).await?.events)
 }
 
 /// `GET kv/watch?space=&key=`: one change per line. The `X-Etcd-Index` header is the index before
 /// the first change.
-pub(crate) fn watch(call: &RequestContext) -> Result<Reply, ApiError> {
-    let (space, key, parameters) = target(call, Role::View)?;
+pub(crate) fn watch(
+    call: &RequestContext,
+    op: &op::WatchKeys,
+) -> Result<Typed<Lines<Response>>, ApiError> {
+    let (space, key, parameters) =
+        target(call, (&op.space, op.key.as_deref().unwrap_or_default()), Role::View)?;
     let (permit, store) = (stream_permit(&call.shared)?, call.shared.api.store.clone());
     let since = match parameters.wait_index {
         0 => store.read(|state| state.kv.space(&space).index) + 1,
@@ -106,7 +122,7 @@ pub(crate) fn watch(call: &RequestContext) -> Result<Reply, ApiError> {
         });
     let body =
         Body::from_stream(changes.take_until(call.shared.shutdown.clone().cancelled_owned()));
-    let mut response = reply::typed(StatusCode::OK, "application/x-ndjson", body);
+    let mut response = Typed::stream(body);
     response.headers_mut().insert("x-etcd-index", (since - 1).into());
     Ok(response)
 }

@@ -5,22 +5,26 @@ use super::{open, stream_permit};
 use crate::call::{RequestContext, Shared};
 use crate::error::ApiError;
 use crate::limits::RELAY_BYTES;
-use crate::transport::reply::{self, Reply};
+use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_core::model::{State, TaskId, TaskState, Time};
 use bramble_master::streams::{AgentStream, StreamError};
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::operations as op;
+use bramble_protocol::operations::content::Text;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderValue, header};
 use std::io;
 use std::sync::Arc;
 
 /// An error aborts the response, so that the reader knows that data is missing.
 type Output = stream::BoxStream<'static, io::Result<Bytes>>;
 
-pub(crate) async fn logs(call: &RequestContext, op: &op::GetTaskLogs) -> Result<Reply, ApiError> {
+pub(crate) async fn logs(
+    call: &RequestContext,
+    op: &op::GetTaskLogs,
+) -> Result<Typed<Text>, ApiError> {
     let &op::GetTaskLogs { task: ref name, stderr, .. } = op;
     let options = LogOptions::of(op)?;
     let permit = stream_permit(&call.shared)?;
@@ -37,8 +41,8 @@ pub(crate) async fn logs(call: &RequestContext, op: &op::GetTaskLogs) -> Result<
     Ok(untrusted_text(body))
 }
 
-pub(super) fn untrusted_text(body: Body) -> Reply {
-    let mut response = reply::typed(StatusCode::OK, "text/plain; charset=utf-8", body);
+pub(super) fn untrusted_text(body: Body) -> Typed<Text> {
+    let mut response = Typed::stream(body);
     // A task's output is untrusted text: a browser must not display it as a web page.
     response
         .headers_mut()

@@ -5,12 +5,11 @@ use crate::call::RequestContext;
 use crate::change::with_propose_timeout;
 use crate::endpoint::RouteMatch;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
 use bramble_core::model::AgentId;
 use bramble_master::membership::administration::Administration;
 use bramble_protocol::native::{MasterView, RemovedNode, Token};
 use bramble_protocol::operations::{self as op, Operation};
-use http::{Method, StatusCode};
+use http::Method;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +17,8 @@ use std::time::Duration;
 const REACHABLE_SECONDS: u64 = 5;
 const NODE_PATH: &str = op::RemoveNode::ENDPOINT.path;
 
-pub(crate) fn masters(call: &RequestContext) -> Result<Reply, ApiError> {
-    Ok(reply::json(StatusCode::OK, &views(call)?))
+pub(crate) fn masters(call: &RequestContext) -> Result<Vec<MasterView>, ApiError> {
+    views(call)
 }
 
 /// Returns all masters as this master sees them.
@@ -43,7 +42,7 @@ pub(crate) async fn remove_node(
     call: &RequestContext,
     name: &str,
     force: bool,
-) -> Result<Reply, ApiError> {
+) -> Result<RemovedNode, ApiError> {
     super::volumes::take_from(call, name, force).await?;
     // The task continues even if the client disconnects: a leader that is being removed transfers
     // leadership midway, and the removal must not stop there.
@@ -51,7 +50,7 @@ pub(crate) async fn remove_node(
     let removal = tokio::spawn(async move { administration.remove(&name).await });
     let removed = with_propose_timeout(removal).await?.map_err(|_| ApiError::NoLeader)?;
     match removed.map_err(ApiError::from) {
-        Ok(removed) => Ok(reply::json(StatusCode::OK, &removed)),
+        Ok(removed) => Ok(removed),
         Err(ApiError::Ambiguous { name, candidates, .. }) => {
             let unreachable = unreachable_nodes(call, &candidates);
             Err(ApiError::Ambiguous { name, candidates, away: unreachable })
@@ -103,7 +102,7 @@ pub(super) async fn stays_silent(call: &RequestContext, id: &AgentId) -> bool {
 }
 
 /// `POST token/rotate`. Clients that may not see the token may not replace it either.
-pub(crate) async fn rotate_token(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) async fn rotate_token(call: &RequestContext) -> Result<Token, ApiError> {
     let token = with_propose_timeout(administration(call)?.rotate_token()).await??;
-    Ok(reply::json(StatusCode::OK, &Token { token }))
+    Ok(Token { token })
 }

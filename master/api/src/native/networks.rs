@@ -4,11 +4,9 @@ use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
 use crate::transport::body;
-use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::{Command, Rejection};
 use bramble_core::docker::NETWORK_MODES;
-use bramble_core::level;
 use bramble_core::model::{
     App, AppId, GrantKind, NetworkOrigin, NetworkRecord, OwnerId, State, Time, check_network_name,
 };
@@ -19,7 +17,6 @@ use bramble_protocol::native::{
 };
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::timestamp;
-use http::StatusCode;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of labels of a network.
@@ -27,41 +24,35 @@ const LABELS_MAX: usize = 32;
 /// Maximum size of a network's label keys and values together.
 const LABEL_BYTES_MAX: usize = 2048;
 
-pub(crate) fn list(call: &RequestContext, with_members: bool) -> Reply {
+pub(crate) fn list(call: &RequestContext, with_members: bool) -> Networks {
     let networks = views(call, |_| true);
     let members = if with_members { call.api().store.read(members) } else { BTreeMap::new() };
-    reply::json(StatusCode::OK, &Networks { networks, members })
+    Networks { networks, members }
 }
 
-pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) fn get(call: &RequestContext, name: &str) -> Result<NetworkView, ApiError> {
     let (network, now) = (find(call, name)?, call.shared.api.store.now());
     let tasks = Some(call.api().store.read(|state| tasks(state, name, now)));
-    Ok(reply::json(StatusCode::OK, &NetworkView { tasks, ..network }))
+    Ok(NetworkView { tasks, ..network })
 }
 
-pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<NetworkView, ApiError> {
     let body = body::any_json(&call.headers, body).await?;
     let network: NewNetwork = serde_json::from_value(body).map_err(|error| {
         ApiError::WrongType { details: vec![FieldError::new("/", error.to_string())] }
     })?;
     validate(&network)?;
-    require_level(call)?;
     let NewNetwork { name, internal, labels } = network;
     change::commit(call, Command::CreateNetwork { name: name.clone(), internal, labels }).await?;
     tracing::info!(name, "network created");
-    Ok(reply::json(StatusCode::CREATED, &find(call, &name)?))
+    find(call, &name)
 }
 
-pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    require_level(call)?;
+pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<NetworkView, ApiError> {
     let network = find(call, name)?;
     change::commit(call, Command::RemoveNetwork { name: name.into() }).await?;
     tracing::info!(name, "network removed");
-    Ok(reply::json(StatusCode::OK, &network))
-}
-
-fn require_level(call: &RequestContext) -> Result<(), ApiError> {
-    call.require_level(level::NETWORKS, "networks")
+    Ok(network)
 }
 
 fn validate(NewNetwork { name, labels, .. }: &NewNetwork) -> Result<(), ApiError> {

@@ -7,17 +7,18 @@ use super::agents::find;
 use super::{images, open, parse, query_agent};
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
+use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_core::model::{AgentId, NodeRole, State};
 use bramble_master::streams::StreamError;
 use bramble_protocol::message::{
     DiskChange, DiskUse, OsDisks, OsReply, OsRequest, OsSlots, StreamRequest,
 };
+use bramble_protocol::native::LoadLine;
 use bramble_protocol::native::{MasterView, OsLog, OsView};
 use bramble_protocol::operations as op;
+use bramble_protocol::operations::content::Lines;
 use futures_util::future::join_all;
-use http::StatusCode;
 use std::time::Duration;
 
 /// A disk may have to spin up before it can be read.
@@ -25,8 +26,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const FORMAT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// `GET os`: the OS slots of every node, or the error for a node that does not respond.
-pub(crate) async fn list(call: &RequestContext) -> Result<Reply, ApiError> {
-    Ok(reply::json(StatusCode::OK, &all_views(call).await))
+pub(crate) async fn list(call: &RequestContext) -> Result<Vec<OsView>, ApiError> {
+    Ok(all_views(call).await)
 }
 
 async fn all_views(call: &RequestContext) -> Vec<OsView> {
@@ -52,10 +53,10 @@ fn masters_only(state: &State) -> impl Iterator<Item = OsView> {
     masters.map(|node| view(&node.id.agent(), &node.name, true))
 }
 
-pub(crate) async fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn one(call: &RequestContext, name: &str) -> Result<OsView, ApiError> {
     let (id, view) = find_node(call, name)?;
     let slots = Some(slots(call, &id).await?);
-    Ok(reply::json(StatusCode::OK, &OsView { slots, ..view }))
+    Ok(OsView { slots, ..view })
 }
 
 /// `POST agents/{agent}/os`: installs an update file in the spare slot. Progress is reported in the
@@ -64,7 +65,7 @@ pub(crate) async fn stage(
     call: &RequestContext,
     name: &str,
     file: Body,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<Lines<LoadLine>>, ApiError> {
     let (id, _) = find_node(call, name)?;
     // Query first, so that a node without slots fails before a hundred megabytes are uploaded.
     slots(call, &id).await?;
@@ -72,7 +73,7 @@ pub(crate) async fn stage(
     images::upload(call, vec![id], StreamRequest::StageOs, file).await
 }
 
-pub(crate) async fn try_spare(call: &RequestContext, op: &op::TryOs) -> Result<Reply, ApiError> {
+pub(crate) async fn try_spare(call: &RequestContext, op: &op::TryOs) -> Result<OsView, ApiError> {
     if op.check {
         check_restart(call, &find_node(call, &op.agent)?.0, op.force)?;
     }
@@ -80,7 +81,7 @@ pub(crate) async fn try_spare(call: &RequestContext, op: &op::TryOs) -> Result<R
     send_os_request(call, &op.agent, request).await
 }
 
-pub(crate) async fn confirm(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn confirm(call: &RequestContext, name: &str) -> Result<OsView, ApiError> {
     send_os_request(call, name, OsRequest::Confirm).await
 }
 
@@ -88,15 +89,13 @@ async fn send_os_request(
     call: &RequestContext,
     name: &str,
     request: OsRequest,
-) -> Result<Reply, ApiError> {
+) -> Result<OsView, ApiError> {
     let (id, view) = find_node(call, name)?;
     tracing::info!(agent_id = %id, ?request, "sending OS request to agent");
     match query_agent(call.api(), &id, StreamRequest::Os(request)).await? {
         OsReply::Refused(reason) => Err(refused(reason)),
-        OsReply::Slots(slots) => {
-            Ok(reply::json(StatusCode::OK, &OsView { slots: Some(slots), ..view }))
-        }
-        _ => Ok(reply::json(StatusCode::OK, &view)),
+        OsReply::Slots(slots) => Ok(OsView { slots: Some(slots), ..view }),
+        _ => Ok(view),
     }
 }
 
@@ -104,18 +103,18 @@ pub(crate) async fn reboot(
     call: &RequestContext,
     name: &str,
     force: bool,
-) -> Result<Reply, ApiError> {
+) -> Result<OsView, ApiError> {
     let (id, view) = find_node(call, name)?;
     check_restart(call, &id, force)?;
     change(call, &id, OsRequest::Reboot).await?;
-    Ok(reply::json(StatusCode::OK, &view))
+    Ok(view)
 }
 
 pub(crate) async fn shut_down(
     call: &RequestContext,
     name: &str,
     force: bool,
-) -> Result<Reply, ApiError> {
+) -> Result<OsView, ApiError> {
     let (id, view) = find_node(call, name)?;
     let has_others = call.api().store.read(|state| state.nodes.len() > 1);
     if has_others && !force && MasterView::needed_for_quorum(&masters(call), id.as_str()) {
@@ -126,11 +125,11 @@ pub(crate) async fn shut_down(
         )));
     }
     change(call, &id, OsRequest::ShutDown).await?;
-    Ok(reply::json(StatusCode::OK, &view))
+    Ok(view)
 }
 
 /// `POST os/shutdown`: a node that stays on has the reason in its `message`.
-pub(crate) async fn shut_down_all(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) async fn shut_down_all(call: &RequestContext) -> Result<Vec<OsView>, ApiError> {
     // The requests leave together, because the leader is gone seconds after the first.
     let views = join_all(all_views(call).await.into_iter().map(|view| async move {
         if view.slots.is_none() {
@@ -140,15 +139,15 @@ pub(crate) async fn shut_down_all(call: &RequestContext) -> Result<Reply, ApiErr
         OsView { message: sent.err().map(|error| error.to_string()), ..view }
     }));
     tracing::info!("shutting down all nodes");
-    Ok(reply::json(StatusCode::OK, &views.await))
+    Ok(views.await)
 }
 
 pub(crate) async fn get_log(
     call: &RequestContext,
     name: &str,
     saved: bool,
-) -> Result<Reply, ApiError> {
-    Ok(reply::json(StatusCode::OK, &OsLog { text: log(call, name, saved).await? }))
+) -> Result<OsLog, ApiError> {
+    Ok(OsLog { text: log(call, name, saved).await? })
 }
 
 pub(crate) async fn log(
@@ -163,8 +162,8 @@ pub(crate) async fn log(
     }
 }
 
-pub(crate) async fn get_disks(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    Ok(reply::json(StatusCode::OK, &disks(call, &find_node(call, name)?.0).await?))
+pub(crate) async fn get_disks(call: &RequestContext, name: &str) -> Result<OsDisks, ApiError> {
+    disks(call, &find_node(call, name)?.0).await
 }
 
 pub(crate) async fn disks(call: &RequestContext, id: &AgentId) -> Result<OsDisks, ApiError> {
@@ -179,22 +178,22 @@ pub(crate) async fn use_disk(
     (name, disk): (&str, &str),
     body: Body,
     force: bool,
-) -> Result<Reply, ApiError> {
+) -> Result<OsView, ApiError> {
     let ((id, view), wanted) = (find_node(call, name)?, parse::<DiskChange>(call, body).await?);
     if wanted.purpose != DiskUse::Mount {
         check_restart(call, &id, force)?;
     }
     change(call, &id, OsRequest::UseDisk { disk: disk.into(), change: wanted }).await?;
-    Ok(reply::json(StatusCode::OK, &view))
+    Ok(view)
 }
 
 pub(crate) async fn unmount(
     call: &RequestContext,
     (name, mount): (&str, &str),
-) -> Result<Reply, ApiError> {
+) -> Result<OsView, ApiError> {
     let (id, view) = find_node(call, name)?;
     change(call, &id, OsRequest::Unmount { name: mount.into() }).await?;
-    Ok(reply::json(StatusCode::OK, &view))
+    Ok(view)
 }
 
 fn masters(call: &RequestContext) -> Vec<MasterView> {
@@ -211,18 +210,10 @@ async fn change(call: &RequestContext, id: &AgentId, request: OsRequest) -> Resu
     ask(call, id, request).await.map(drop)
 }
 
-/// Sends a request that nodes before version 0.3.0 do not know.
 async fn ask(call: &RequestContext, id: &AgentId, request: OsRequest) -> Result<OsReply, ApiError> {
     let limit =
         if matches!(request, OsRequest::UseDisk { .. }) { FORMAT_TIMEOUT } else { READ_TIMEOUT };
-    let stream = match open(call.api(), id, StreamRequest::Os(request)).await {
-        Err(ApiError::Stream(_)) if slots(call, id).await.is_ok() => {
-            return Err(ApiError::Node(
-                "this node's image is too old for that. Update it first".into(),
-            ));
-        }
-        stream => stream?,
-    };
+    let stream = open(call.api(), id, StreamRequest::Os(request)).await?;
     let response = tokio::time::timeout(limit, stream.read_response()).await;
     match response.map_err(|_| ApiError::AgentTimeout)?.map_err(ApiError::Stream)? {
         OsReply::Refused(reason) => Err(ApiError::Node(reason)),

@@ -4,7 +4,6 @@ use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::marathon::{apps, groups, pods};
 use crate::transport::body;
-use crate::transport::reply::{self, Reply};
 use crate::{admission, authorization};
 use axum::body::Body;
 use bramble_core::command::{AppChange, Command};
@@ -13,14 +12,13 @@ use bramble_core::state_machine::preview_apps;
 use bramble_master::propose::ProposeError;
 use bramble_protocol::native::{DeploymentPlan, PlanRequest, PlannedAction, PlannedChange};
 use bramble_protocol::rest::{app, pod};
-use http::StatusCode;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// The fields that are not part of an app's configuration.
 const UNCOMPARED: [&str; 5] = ["instances", "scaling", "version", "versionInfo", "ports"];
 
-pub(crate) async fn plan(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn plan(call: &RequestContext, body: Body) -> Result<DeploymentPlan, ApiError> {
     let request = serde_json::from_value(body::any_json(&call.headers, body).await?);
     let request = request.map_err(|_| {
         ApiError::Argument("expected an object with one of the keys apps, group and pod".into())
@@ -48,7 +46,7 @@ pub(crate) async fn plan(call: &RequestContext, body: Body) -> Result<Reply, Api
         let changes = after.iter().filter_map(|(id, app)| change(state, id, app.as_deref()));
         Ok::<_, ApiError>(changes.collect())
     })?;
-    Ok(reply::json(StatusCode::OK, &DeploymentPlan { changes }))
+    Ok(DeploymentPlan { changes })
 }
 
 pub(super) fn change(state: &State, id: &AppId, new: Option<&App>) -> Option<PlannedChange> {

@@ -19,7 +19,7 @@ pub(super) fn cluster(call: &RequestContext) -> Cluster {
             call.api().store.read(|state| state.filtered_for_user(&login.name, &login.permissions)),
         )
     });
-    let tunnels = Some(tunnels::status(call));
+    let tunnels = tunnels::status(call);
     let call = filtered.as_ref().unwrap_or(call);
     let live = LiveAgents::of(call);
     let volumes = volumes::recorded(call, None).into_values().collect();
@@ -31,7 +31,6 @@ pub(super) fn cluster(call: &RequestContext) -> Cluster {
             apps: Vec::new(),
             tasks: tasks.collect(),
             agents: agents::views(state, &live),
-            level: state.agents.values().map(|agent| agent.level).fold(state.level, u32::min),
             api_port: Some(call.shared.port),
             tunnels,
             networks: state
@@ -71,16 +70,13 @@ pub(super) async fn complete(
     let run = move |cluster: Arc<Cluster>| blocking(move || plan(&cluster));
     let draft = run.clone()(cluster.clone()).await?.map_err(&invalid)?;
     let facts = Arc::make_mut(cluster);
-    if draft.awaits_tunnel_test {
-        facts.record_tunnel_test(tunnels::check(call).await);
-    }
     // Only a user who may deploy can have tags looked up.
     if call
         .principal
         .user()
         .is_none_or(|login| login.permissions.values().max() >= Some(&Role::Deploy))
     {
-        for request in draft.lookups(facts, dry_run) {
+        for request in draft.lookups(dry_run) {
             crate::authorization::permit_lookups(call, &request.images)?;
             let resolved = resolve_all(&call.api().leader()?, request).await?;
             facts.images.extend(resolved.into_iter().map(|found| (found.image.clone(), found)));

@@ -4,10 +4,8 @@ use super::{invalid, parse};
 use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::Command;
-use bramble_core::level;
 use bramble_core::model::{RegistryName, State};
 use bramble_master::registries::{access, check};
 use bramble_master::vault::Vault;
@@ -16,18 +14,15 @@ use bramble_protocol::native::{RegistryChange, RegistryView};
 use bramble_protocol::secret::{SECRET_BYTES_MAX, Secret};
 use bramble_protocol::settings::{REGISTRY_MIRRORS, REGISTRY_NO_PROXY, REGISTRY_PROXY, stored};
 use futures_util::future::try_join_all;
-use http::StatusCode;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
-const FEATURE: &str = "cluster-wide registry settings";
-
-pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) fn list(call: &RequestContext) -> Result<Vec<RegistryView>, ApiError> {
     let vault = &call.api().master()?.vault;
     let views: Result<Vec<_>, _> = call.api().store.read(|state| {
         state.registries().iter().map(|registry| view(state, vault, registry)).collect()
     });
-    Ok(reply::json(StatusCode::OK, &views?))
+    views
 }
 
 fn view(state: &State, vault: &Vault, registry: &RegistryName) -> Result<RegistryView, ApiError> {
@@ -47,10 +42,9 @@ pub(crate) async fn put(
     registry: &str,
     body: Body,
     force: bool,
-) -> Result<Reply, ApiError> {
+) -> Result<RegistryView, ApiError> {
     let RegistryChange { username, password, ca } = parse(call, body).await?;
     let registry = name(registry)?;
-    call.require_level(level::REGISTRIES, FEATURE)?;
     let (login, ca) = (login(username.trim(), &password)?, certificates(&ca)?);
     if login.is_none() && ca.is_none() {
         return Err(invalid("username", "is required, unless the request has a ca"));
@@ -70,7 +64,7 @@ pub(crate) async fn put(
             change::with_propose_timeout(vault.put(&name, &value)).await??;
         }
     }
-    Ok(reply::json(StatusCode::OK, &store.read(|state| view(state, vault, &registry))?))
+    store.read(|state| view(state, vault, &registry))
 }
 
 fn login(username: &str, password: &str) -> Result<Option<Secret>, ApiError> {
@@ -111,7 +105,7 @@ pub(crate) async fn remove(
     call: &RequestContext,
     registry: &str,
     keep_ca: bool,
-) -> Result<Reply, ApiError> {
+) -> Result<(), ApiError> {
     let registry = name(registry)?;
     let mut names = vec![registry.login_secret()];
     names.extend((!keep_ca).then(|| registry.ca_secret()));
@@ -125,7 +119,7 @@ pub(crate) async fn remove(
     for name in names {
         change::commit(call, Command::RemoveSecret { name }).await?;
     }
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }
 
 /// Tests new mirrors, or a new proxy with all known servers. Invalid values are left to the caller.

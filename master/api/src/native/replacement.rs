@@ -5,14 +5,13 @@ use super::{agents, backups, invalid, members, parse, volumes};
 use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::{BackupChange, Command};
 use bramble_core::model::{Agent, AgentId, DataItem, HostDirectory, State, VolumeId};
-use bramble_core::{level, what_if};
+use bramble_core::remedy::{Operation, Remedy};
+use bramble_core::what_if;
 use bramble_protocol::native::{CopyKind, DataItemView, NodeReplacement, ReplaceRequest};
 use bramble_protocol::operations as op;
-use http::StatusCode;
 
 struct Succession {
     old: String,
@@ -49,10 +48,10 @@ fn succession(state: &State, lost: &str, successor: Option<&str>) -> Result<Succ
     let is_other = |node: &String| ![&old, &new.name].contains(&node);
     let earlier = awaited_views(state, &old).filter_map(|view| view.node).find(is_other);
     if let Some(other) = earlier.filter(|_| old_id.is_none()) {
-        return Err(ApiError::Volume(format!(
-            "{other} has already taken the place of {old}. If it is lost too, run `bramble node replace {other} {}`",
-            new.name
-        )));
+        let replace =
+            Operation::ReplaceNode { node: other.to_string(), successor: Some(new.name.clone()) };
+        return Err(ApiError::Volume(format!("{other} has already taken the place of {old}"))
+            .with_remedy(Remedy::run("if it is lost too", replace)));
     }
     let items = state.all_data_items();
     let lost_paths =
@@ -68,10 +67,13 @@ fn succession(state: &State, lost: &str, successor: Option<&str>) -> Result<Succ
 }
 
 fn still_running(node: &str) -> ApiError {
+    let drain = Operation::Drain { node: node.into(), move_volumes: true, wait: false };
+    let remedy = Remedy::run("move it", drain)
+        .and(Remedy::outside("or switch the node off and wait until it is unreachable"));
     ApiError::Volume(format!(
-        "{node} still counts as reachable, so its data may be newer than any copy. Move it with `bramble node drain {node} \
-         --move-volumes`, or switch the node off and wait until it is unreachable"
+        "{node} still counts as reachable, so its data may be newer than any copy"
     ))
+    .with_remedy(remedy)
 }
 
 /// Returns the items of a lost node that wait for a restore.
@@ -99,8 +101,7 @@ pub(crate) async fn replace_node(
     call: &RequestContext,
     body: Body,
     op: &op::ReplaceNode,
-) -> Result<Reply, ApiError> {
-    call.require_level(level::NODE_LOSS, "replacements of nodes")?;
+) -> Result<NodeReplacement, ApiError> {
     let (request, api): (ReplaceRequest, _) = (parse(call, body).await?, call.api());
     let Succession { old, old_id, new } =
         api.store.read(|state| succession(state, &op.agent, request.node.as_deref()))?;
@@ -125,7 +126,7 @@ pub(crate) async fn replace_node(
     });
     let view = NodeReplacement { old: old.clone(), new: new.name, data };
     if op.dry_run {
-        return Ok(reply::json(StatusCode::OK, &view));
+        return Ok(view);
     }
     let mut outdated = Vec::new();
     if let Some(id) = &old_id {
@@ -147,5 +148,5 @@ pub(crate) async fn replace_node(
             ))
         })?;
     }
-    Ok(reply::json(StatusCode::OK, &view))
+    Ok(view)
 }

@@ -4,10 +4,8 @@ use super::{invalid, key_rotation, parse, users};
 use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::Command;
-use bramble_core::level;
 use bramble_core::model::{
     AgentId, AgentToken, AppPolicy, DAY_MS, GroupId, Label, OverlayTransport, Published,
     Restriction, RestrictionChange,
@@ -15,14 +13,13 @@ use bramble_core::model::{
 use bramble_core::units::parse_duration;
 use bramble_net::{JoinToken, split_address};
 use bramble_protocol::native::{AgentTokenRequest, RestrictionView, Token};
-use http::StatusCode;
 
 const TTL_MS_MAX: u64 = 365 * DAY_MS;
 const ITEMS_MAX: usize = 1000;
 const DEFAULT_PORT: u16 = 7443;
 const ADDRESS_BYTES_MAX: usize = 260;
 
-pub(crate) async fn create_token(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn create_token(call: &RequestContext, body: Body) -> Result<Token, ApiError> {
     let AgentTokenRequest { ttl, address } = parse(call, body).await?;
     let ttl_ms =
         ttl.map_or(Some(DAY_MS), |text| u64::try_from(parse_duration(&text)?.as_millis()).ok());
@@ -32,9 +29,6 @@ pub(crate) async fn create_token(call: &RequestContext, body: Body) -> Result<Re
     let address = parse_address(&address.unwrap_or_default())?;
     key_rotation::settle(call).await;
     let store = &call.api().store;
-    if !store.read(|state| state.all_nodes_support(level::RESTRICTED_AGENTS)) {
-        return Err(ApiError::Argument("agent tokens need bramble 0.4.0 on all nodes, and its feature level. See `bramble node ls`".into()));
-    }
     if store.read(|state| state.settings.network_transport == Some(OverlayTransport::Plain)) {
         return Err(ApiError::Argument(
             "a restricted agent needs network-transport=wireguard".into(),
@@ -51,7 +45,7 @@ pub(crate) async fn create_token(call: &RequestContext, body: Body) -> Result<Re
         ),
     )
     .await?;
-    Ok(reply::json(StatusCode::CREATED, &Token { token: secret.to_string() }))
+    Ok(Token { token: secret.to_string() })
 }
 
 fn parse_address(text: &str) -> Result<Option<String>, ApiError> {

@@ -6,10 +6,11 @@ use crate::change;
 use crate::error::ApiError;
 use crate::transport::accept::has_json_content_type;
 use crate::transport::body;
-use crate::transport::reply::{self, Reply};
+use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::model::{SecretRecord, State, secret_name};
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_net::{HttpsCa, certificate_of};
 use bramble_protocol::native::{HttpsCaResponse, SecretView, Secrets};
 use bramble_protocol::secret::{SECRET_BYTES_MAX, Secret};
@@ -19,11 +20,11 @@ use bramble_protocol::{HTTPS_CA_SECRET, is_cluster_secret};
 use http::StatusCode;
 use serde_json::Value;
 
-pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) fn list(call: &RequestContext) -> Result<Secrets, ApiError> {
     let response = call.api().store.read(|state| Secrets {
         secrets: state.listed_secrets().map(|(name, record)| view(state, name, record)).collect(),
     });
-    Ok(reply::json(StatusCode::OK, &response))
+    Ok(response)
 }
 
 /// `PUT secrets/{name}`: the body is the value, or `{"value": "..."}` if the content type is JSON.
@@ -32,7 +33,7 @@ pub(crate) async fn put(
     name: &str,
     body: Body,
     if_changed: bool,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<SecretView>, ApiError> {
     let name = validate_name(name)?;
     authorization::permit_name(call, name)?;
     let bytes = body::read(&call.headers, body).await?;
@@ -61,7 +62,7 @@ pub(crate) async fn put(
     // Another request may have removed it already.
     let view = view.ok_or_else(|| ApiError::SecretUnknown(name.into()))?;
     let status = if view.version == 1 { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(reply::json(status, &view))
+    Ok(Typed::json(status, &view))
 }
 
 /// Validates a new HTTPS CA and has the current CA cross-sign it, so that users need not log in
@@ -88,7 +89,7 @@ pub(crate) async fn remove(
     call: &RequestContext,
     name: &str,
     force: bool,
-) -> Result<Reply, ApiError> {
+) -> Result<SecretView, ApiError> {
     let name = validate_name(name)?;
     authorization::permit_name(call, name)?;
     let view = call.api().store.read(|state| Some(view(state, name, state.secrets.get(name)?)));
@@ -102,17 +103,16 @@ pub(crate) async fn remove(
     if let Some(setting) = name.strip_prefix(settings::SECRETS_PREFIX)
         && call.api().store.read(|state| state.settings.masters.contains_key(setting))
     {
-        return Err(ApiError::Argument(format!(
-            "this secret holds a setting. Remove it with `bramble settings {setting}=default`"
-        )));
+        return Err(ApiError::Argument("this secret holds a setting".into())
+            .with_remedy(Remedy::run("remove it", Operation::set(setting, "default"))));
     }
     change::commit(call, Command::RemoveSecret { name: name.into() }).await?;
     tracing::info!(name, "secret removed");
-    Ok(reply::json(StatusCode::OK, &view))
+    Ok(view)
 }
 
 /// `GET https-authority`: the certificate of the HTTPS CA, for clients to trust.
-pub(crate) fn get_https_ca(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) fn get_https_ca(call: &RequestContext) -> Result<HttpsCaResponse, ApiError> {
     // The certificate belongs to no group, so read it from the unfiltered state.
     let api = &call.shared.api;
     let vault = &api.master()?.vault;
@@ -120,7 +120,7 @@ pub(crate) fn get_https_ca(call: &RequestContext) -> Result<Reply, ApiError> {
     let certificate =
         opened.and_then(|pem| certificate_of(std::str::from_utf8(pem.expose()).ok()?));
     let certificate = certificate.ok_or_else(|| ApiError::SecretUnknown(HTTPS_CA_SECRET.into()))?;
-    Ok(reply::json(StatusCode::OK, &HttpsCaResponse { certificate }))
+    Ok(HttpsCaResponse { certificate })
 }
 
 fn validate_name(name: &str) -> Result<&str, ApiError> {

@@ -5,36 +5,35 @@ use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
 use crate::transport::body;
-use crate::transport::reply::{self, Reply};
-use crate::{compat, warnings};
+use crate::transport::response::Typed;
+use crate::warnings;
 use axum::body::Body;
 use bramble_core::command::Command;
-use bramble_core::level;
 use bramble_core::model::DEFAULT_API_PORT;
 use bramble_core::model::{ClusterSettings, State};
 use bramble_core::typo::closest_match;
 use bramble_master::acme::AcmeServer;
 use bramble_master::notifications::Notifier;
 use bramble_master::settings::Settings;
+use bramble_protocol::native::SettingValues;
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::secret::Secret;
 use bramble_protocol::settings::{
-    self, ACME, API_PORT, CLUSTER_ADDRESS, Declaration, NETWORK_RANGE, Scope, stored,
+    self, ACME, API_PORT, CLUSTER_ADDRESS, Declaration, NETWORK_RANGE, stored,
 };
 use http::StatusCode;
 use http::header::WARNING;
-use serde_json::Value;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 /// The response has a warning for each value that this master's own configuration replaces.
-pub(crate) fn get(call: &RequestContext, node: Option<&str>) -> Reply {
+pub(crate) fn get(call: &RequestContext, node: Option<&str>) -> Typed<SettingValues> {
     let store = &call.shared.api.store;
     store.read(|state| {
         let node = node.map(|node| node_name(state, node).unwrap_or(node));
         let values = settings::of_cluster()
-            .map(|setting| (setting.name, stored::show(&state.settings, node, setting)));
-        let mut response = reply::json(StatusCode::OK, &Value::from_iter(values));
+            .map(|setting| (setting.name.into(), stored::show(&state.settings, node, setting)));
+        let mut response = Typed::json(StatusCode::OK, &SettingValues::from_iter(values));
         let replaced =
             settings::of_cluster().filter(|setting| store.settings(state).is_own(setting));
         let notes = replaced.map(|setting| {
@@ -56,7 +55,7 @@ pub(crate) async fn patch(
     body: Body,
     force: bool,
     node: Option<&str>,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<SettingValues>, ApiError> {
     let body = body::any_json(&call.headers, body).await?;
     let changes = body.as_object().ok_or_else(|| invalid("", "must be an object".into()))?;
     if !force && node.is_none() {
@@ -72,7 +71,6 @@ pub(crate) async fn patch(
     };
     let node = node.map(resolve).transpose()?;
     let node = node.as_deref();
-    call.require_level(level::SETTINGS, "cluster settings")?;
     let mut new = old.clone();
     let mut secrets = Vec::new();
     for (name, value) in changes {
@@ -83,10 +81,6 @@ pub(crate) async fn patch(
         let secret = secret.map_err(|rule| invalid(name, rule))?;
         secrets
             .extend(secret.map(|value| (setting.secret_name(), Secret::new(value.into_bytes()))));
-        // A client may send back all the values that it has read.
-        if setting.scope != Scope::Masters || new.masters != old.masters {
-            compat::check_setting(call, setting)?;
-        }
     }
     if changes.keys().any(|name| name.starts_with(ACME.name)) {
         // Another master may have no configuration of its own.
@@ -110,14 +104,14 @@ pub(crate) async fn patch(
     Ok(get(call, node))
 }
 
-pub(crate) async fn test_notifications(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) async fn test_notifications(call: &RequestContext) -> Result<Vec<String>, ApiError> {
     let api = call.api();
     let notifier = Notifier {
         store: api.store.clone(),
         vault: api.master()?.vault.clone(),
         leader_state: api.leader_state.clone(),
     };
-    Ok(reply::json(StatusCode::OK, &notifier.test().await?))
+    Ok(notifier.test().await?.into_iter().map(String::from).collect())
 }
 
 /// Settings are stored by name. This also accepts an abbreviated ID.

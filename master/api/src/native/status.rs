@@ -3,12 +3,10 @@
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::marathon::tasks::active;
-use crate::transport::reply::{self, Reply};
 use bramble_core::model::{NodeId, State};
 use bramble_protocol::native::{AlertView, LocalNode, Status, Token};
-use http::StatusCode;
 
-pub(crate) async fn status(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) async fn status(call: &RequestContext) -> Result<Status, ApiError> {
     let attention = call.alerts().await.into_iter().map(AlertView::from).collect();
     let shared = &call.shared;
     let elected = shared.is_leader();
@@ -34,14 +32,14 @@ pub(crate) async fn status(call: &RequestContext) -> Result<Reply, ApiError> {
         clones: callers.cloned(|id| name_of(state, id)),
         attention,
     });
-    Ok(reply::json(StatusCode::OK, &response))
+    Ok(response)
 }
 
-pub(crate) fn own_node(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) fn own_node(call: &RequestContext) -> Result<LocalNode, ApiError> {
     let (id, name) = (call.api().node_id.to_string(), call.shared.hostname.clone());
     let version = Some(env!("CARGO_PKG_VERSION").to_string());
     let uptime_seconds = Some(call.shared.started.elapsed().as_secs());
-    Ok(reply::json(StatusCode::OK, &LocalNode { id, name, version, uptime_seconds }))
+    Ok(LocalNode { id, name, version, uptime_seconds })
 }
 
 fn name_of(state: &State, id: &NodeId) -> String {
@@ -51,8 +49,8 @@ fn name_of(state: &State, id: &NodeId) -> String {
 
 /// Returns the join token. It admits nodes to the cluster, so `--open-api` does not expose it to
 /// other hosts.
-pub(crate) async fn token(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) async fn token(call: &RequestContext) -> Result<Token, ApiError> {
     crate::native::key_rotation::settle(call).await;
     let token = call.join_token()?;
-    Ok(reply::json(StatusCode::OK, &Token { token }))
+    Ok(Token { token })
 }

@@ -5,12 +5,13 @@ use super::exec::begin;
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::limits::LINGER_TIMEOUT;
-use crate::transport::reply::Reply;
+use crate::transport::response::Typed;
 use crate::transport::websocket::{Handshake, WebSocket};
 use bramble_master::streams::AgentStream;
 use bramble_net::{read_frame, write_frame};
 use bramble_protocol::message::{ExecInput, ExecOutput};
 use bramble_protocol::operations as op;
+use bramble_protocol::operations::content::Empty;
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt, StreamExt};
 use hyper::upgrade::OnUpgrade;
@@ -30,7 +31,7 @@ pub(crate) async fn terminal(
     call: &RequestContext,
     op: op::OpenTerminal,
     upgrade: Option<OnUpgrade>,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<Empty>, ApiError> {
     let handshake = Handshake::of(call, upgrade)?;
     let op::OpenTerminal { task, arg, rows, columns, user, env, workdir } = op;
     let exec = op::ExecInTask {

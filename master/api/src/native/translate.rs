@@ -4,28 +4,27 @@ use super::planning;
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::transport::body;
-use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_compose::{
     Cluster, Identity, Input, Options, Plan, Project, Request, Sources, Translation,
     looks_like_run, plan,
 };
+use bramble_core::remedy::Operation;
 use bramble_protocol::native::TranslatedDefinition;
 use bramble_protocol::operations as op;
-use http::StatusCode;
 use std::sync::Arc;
 
 pub(crate) async fn translate(
     call: &RequestContext,
     body: Body,
     op: op::Translate,
-) -> Result<Reply, ApiError> {
+) -> Result<TranslatedDefinition, ApiError> {
     let bytes = body::read(&call.headers, body).await?;
     let text = String::from_utf8(bytes).map_err(|_| {
         ApiError::Argument("the text is not valid UTF-8. Save the file as UTF-8".into())
     })?;
     let mut cluster = planning::cluster(call);
-    cluster.storage.iter_mut().for_each(|storage| storage.keeps_persistent_volumes = true);
+    cluster.storage.keeps_persistent_volumes = true;
     let options = Options { tolerates_unknown_images: !op.require_images, ..Options::default() };
     let name = op.project.filter(|name| !name.is_empty());
     let planner = move |cluster: &Cluster| {
@@ -56,20 +55,13 @@ pub(crate) async fn translate(
     notes.extend(warnings);
     for (name, volume) in resources.volumes.iter().filter(|(_, volume)| !volume.settings.is_empty())
     {
-        let verb = if volume.exists { "update" } else { "create" };
-        let flags = String::from_iter(
-            volume
-                .settings
-                .iter()
-                .map(|(key, value)| format!(" --{} {value}", key.replace('_', "-"))),
-        );
-        notes.push(format!(
-            "volume {name}: only `bramble deploy` applies x-bramble. Use it, or first run \
-             `bramble volume {verb} {name}{flags}`"
-        ));
+        let options = volume.settings.clone();
+        let operation = if volume.exists {
+            Operation::UpdateVolume { volume: name.clone(), options }
+        } else {
+            Operation::CreateVolume { volume: name.clone(), options }
+        };
+        notes.push(format!("volume {name}: only `bramble deploy` applies x-bramble. Use it, or first run `{operation}`"));
     }
-    Ok(reply::json(
-        StatusCode::OK,
-        &TranslatedDefinition { definition: Translation::definition(apps), notes },
-    ))
+    Ok(TranslatedDefinition { definition: Translation::definition(apps), notes })
 }

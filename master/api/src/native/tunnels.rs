@@ -4,18 +4,16 @@ use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
 use crate::limits::TUNNEL_CHECK_TIMEOUT;
-use crate::transport::reply::{self, Reply};
 use bramble_core::command::Command;
-use bramble_core::level;
 use bramble_core::model::{
     Agent, AgentId, HostAlert, HostAlertKind, Ineligibility, OverlayTransport, State, TunnelReport,
     TunnelState,
 };
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_core::scheduler::Reason;
 use bramble_core::services::{ClusterNetwork, cluster_network};
 use bramble_protocol::native::{TunnelNode, TunnelProblem, TunnelProblemKind, Tunnels};
 use bramble_protocol::settings::transport_name;
-use http::StatusCode;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -28,12 +26,12 @@ const EVALUATION_INTERVAL: Duration = Duration::from_millis(50);
 /// The reports of the connected agents.
 type Reports = BTreeMap<AgentId, TunnelReport>;
 
-pub(crate) fn get(call: &RequestContext) -> Reply {
-    reply::json(StatusCode::OK, &status(call))
+pub(crate) fn get(call: &RequestContext) -> Tunnels {
+    status(call)
 }
 
-pub(crate) async fn post_check(call: &RequestContext) -> Result<Reply, ApiError> {
-    Ok(reply::json(StatusCode::OK, &check(call).await?))
+pub(crate) async fn post_check(call: &RequestContext) -> Result<Tunnels, ApiError> {
+    check(call).await
 }
 
 /// Returns the status of the tunnels that nodes need at present.
@@ -46,9 +44,6 @@ pub(crate) fn status(call: &RequestContext) -> Tunnels {
 /// # Errors
 /// The client may not deploy, or the check cannot be committed.
 pub(crate) async fn check(call: &RequestContext) -> Result<Tunnels, ApiError> {
-    if call.api().store.read(|state| !state.supports(level::NETWORKS)) {
-        return Ok(status(call));
-    }
     let mut offers = call.api().leader_state().offers.watch();
     change::commit(call, Command::CheckTunnels).await?;
     let settled = async {
@@ -113,23 +108,11 @@ impl Observation<'_> {
         let state = self.state;
         let mut agents: Vec<&Agent> = state.agents.values().collect();
         agents.sort_by_key(|agent| &agent.name);
-        let problems: Vec<TunnelProblem> = if !state.supports(level::NETWORKS) {
-            vec![TunnelProblem {
-                kind: TunnelProblemKind::Unsupported,
-                node: "cluster".into(),
-                message: "not all masters support networks yet".into(),
-                fix: "upgrade all masters, and wait for the update-grace period to expire".into(),
-            }]
-        } else {
-            let lacking = state.agents_without_addresses();
-            let of_agent =
-                |agent: &&Agent| self.problems(agent, lacking.get(&agent.id), after_check);
-            agents.iter().flat_map(of_agent).collect()
-        };
+        let lacking = state.agents_without_addresses();
+        let of_agent = |agent: &&Agent| self.problems(agent, lacking.get(&agent.id), after_check);
+        let problems: Vec<TunnelProblem> = agents.iter().flat_map(of_agent).collect();
         Tunnels {
-            supported: problems
-                .iter()
-                .all(|problem| problem.kind != TunnelProblemKind::Unsupported),
+            supported: true,
             ok: problems.is_empty(),
             range: state.overlay.range.map(|range| range.to_string()),
             transport: transport_name(self.network.transport).into(),
@@ -159,24 +142,26 @@ impl Observation<'_> {
     ) -> Vec<TunnelProblem> {
         use TunnelProblemKind as Kind;
         let mut problems = Vec::new();
-        let mut add = |kind, message: String, fix: String| {
-            problems.push(TunnelProblem { kind, node: agent.name.clone(), message, fix });
+        let mut add = |kind, message: String, steps: Remedy| {
+            problems.push(TunnelProblem {
+                kind,
+                node: agent.name.clone(),
+                message,
+                fix: steps.to_string(),
+                steps,
+            });
         };
-        match lack {
-            Some(Ineligibility::NetworksUnsupported) => {
-                let reason = Reason::NetworksUnsupported { host: agent.name.clone() };
-                add(Kind::Unsupported, reason.describe(), reason.suggested_fix());
-            }
-            // No node has a subnet until the range is first needed.
-            Some(Ineligibility::AddressesExhausted { subnet }) if self.network.range.is_some() => {
-                let reason = Reason::AddressesExhausted { subnet: *subnet };
-                add(Kind::AddressesExhausted, reason.describe(), reason.suggested_fix());
-            }
-            _ => {}
+        // No node has a subnet until the range is first needed.
+        if let Some(Ineligibility::AddressesExhausted { subnet }) = lack
+            && self.network.range.is_some()
+        {
+            let reason = Reason::AddressesExhausted { subnet: *subnet };
+            add(Kind::AddressesExhausted, reason.describe(), reason.remedy());
         }
         let Some(report) = self.reports.get(&agent.id) else {
-            let fix = "check its power and network connection, or remove it with `bramble node rm`";
-            add(Kind::Unreachable, "node is unreachable".into(), fix.into());
+            let fix = Remedy::outside("check its power and network connection")
+                .and_run("or remove it", Operation::remove_node(&agent.name));
+            add(Kind::Unreachable, "node is unreachable".into(), fix);
             return problems;
         };
         for alert in &report.problems {
@@ -190,8 +175,9 @@ impl Observation<'_> {
         if after_check && takes_part && !self.has_result(&agent.id, report) {
             let seconds = TUNNEL_CHECK_TIMEOUT.as_secs();
             let message = format!("it has not finished testing its tunnels after {seconds} s");
-            let fix = "run `bramble network check` again; if this persists, read that node's log";
-            add(Kind::Tunnel, message, fix.into());
+            let fix = Remedy::run("try again", Operation::CheckNetwork)
+                .and(Remedy::outside("if this persists, read that node's log"));
+            add(Kind::Tunnel, message, fix);
         }
         problems
     }

@@ -3,16 +3,14 @@
 use super::query_agent;
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
 use bramble_core::model::{AgentId, AppId};
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::native::NodeUsageView;
 use bramble_protocol::usage::{Span, UsageReport, UsageStep};
 use futures_util::future::join_all;
-use http::StatusCode;
 
 /// `GET usage`: cumulative usage per node. Agents that do not respond are omitted.
-pub(crate) async fn usage(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) async fn usage(call: &RequestContext) -> Result<Vec<NodeUsageView>, ApiError> {
     let api = &call.shared.api;
     let agents = api.streams.connected();
     let reports = |agent| measure(call, agent);
@@ -28,7 +26,7 @@ pub(crate) async fn usage(call: &RequestContext) -> Result<Reply, ApiError> {
         };
         agents.iter().zip(reports).filter_map(to_view).collect()
     });
-    Ok(reply::json(StatusCode::OK, &response))
+    Ok(response)
 }
 
 /// Returns the cumulative usage of a node and its tasks.

@@ -5,11 +5,10 @@ use crate::change;
 use crate::error::ApiError;
 use crate::login::{self, Authentication, Principal};
 use crate::transport::body;
-use crate::transport::reply::{self, Reply};
+use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_core::command::{Command, UserChange};
 use bramble_core::date::Moment;
-use bramble_core::level;
 use bramble_core::model::DAY_MS;
 use bramble_core::model::{
     GroupId, Permissions, Role, State, Time, User, UserToken, is_login, is_user_name, token_id,
@@ -34,26 +33,26 @@ const USER_BODY_HINT: &str =
 /// Maximum lifetime of a token.
 const DAYS_MAX: u32 = 3650;
 
-pub(crate) fn whoami(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) fn whoami(call: &RequestContext) -> Result<WhoAmI, ApiError> {
     let response = match &call.principal {
         Principal::User(login) => {
             WhoAmI { user: Some(login.name.clone()), rights: login.permissions.clone() }
         }
         Principal::Trusted | Principal::Unverified | Principal::Guest(_) => WhoAmI::default(),
     };
-    Ok(reply::json(StatusCode::OK, &response))
+    Ok(response)
 }
 
-pub(crate) fn users(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) fn users(call: &RequestContext) -> Result<Users, ApiError> {
     let users = call.api().store.read(|state| state.users.iter().map(view).collect());
-    Ok(reply::json(StatusCode::OK, &Users { users }))
+    Ok(Users { users })
 }
 
 pub(crate) async fn put_user(
     call: &RequestContext,
     name: &str,
     body: Body,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<UserView>, ApiError> {
     let name = validate_name(name)?;
     let bytes = body::read(&call.headers, body).await?;
     let UserUpdate { password, current_password, create, rights: permissions, grant, revoke } =
@@ -88,7 +87,7 @@ pub(crate) async fn put_user(
         changed.extend(groups(grant)?);
     }
     if let Some(permissions) = &permissions {
-        call.api().store.read(|state| check_deploy_role(state, permissions))?;
+        check_deploy_role(permissions)?;
     }
     commit(call, name, UserChange::Put { password, permissions }).await?;
     enable_https(call).await;
@@ -112,9 +111,9 @@ pub(crate) async fn put_administrator(
 }
 
 /// `POST first-user`: returns the setup code for creating the first user in the web UI.
-pub(crate) async fn first_user_code(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) async fn first_user_code(call: &RequestContext) -> Result<FirstUser, ApiError> {
     let code = login::setup_code::code(call).await?;
-    Ok(reply::json(StatusCode::OK, &FirstUser { code }))
+    Ok(FirstUser { code })
 }
 
 /// Creates the HTTPS CA if needed. The API serves HTTPS once the first user exists.
@@ -125,9 +124,9 @@ async fn enable_https(call: &RequestContext) {
     }
 }
 
-pub(crate) async fn remove_user(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn remove_user(call: &RequestContext, name: &str) -> Result<(), ApiError> {
     commit(call, validate_name(name)?, UserChange::Remove).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }
 
 /// `PUT users/{user}/tokens/{token}`: creates a token. Only this response contains its value.
@@ -135,7 +134,7 @@ pub(crate) async fn put_token(
     call: &RequestContext,
     (user, name): (&str, &str),
     body: Body,
-) -> Result<Reply, ApiError> {
+) -> Result<NewToken, ApiError> {
     let (user, name) = (validate_name(user)?, validate_name(name)?);
     let bytes = body::read(&call.headers, body).await?;
     let TokenChange { days, current_password } =
@@ -167,24 +166,21 @@ pub(crate) async fn put_token(
         created_at: Some(timestamp::format(created_at)),
         expires_at: expires_at.map(timestamp::format),
     };
-    Ok(reply::json(StatusCode::CREATED, &response))
+    Ok(response)
 }
 
 pub(crate) async fn remove_token(
     call: &RequestContext,
     (user, name): (&str, &str),
     derived: bool,
-) -> Result<Reply, ApiError> {
-    if derived {
-        call.require_level(level::KEY_ROTATION, "derived tokens")?;
-    }
+) -> Result<(), ApiError> {
     let change = UserChange::RemoveToken { name: validate_name(name)?.into(), derived };
     commit(call, validate_name(user)?, change).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }
 
 /// `PUT whoami`: changes the requesting user's password.
-pub(crate) async fn put_own_password(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn put_own_password(call: &RequestContext, body: Body) -> Result<(), ApiError> {
     let bytes = body::read(&call.headers, body).await?;
     let hint = r#"{"password": "...", "currentPassword": "..."}"#;
     let PasswordChange { password, current_password } = read(&bytes, hint)?;
@@ -192,11 +188,11 @@ pub(crate) async fn put_own_password(call: &RequestContext, body: Body) -> Resul
     let change =
         UserChange::Put { password: Some(hash_password(password).await?), permissions: None };
     commit(call, current_user(call)?, change).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }
 
 /// `GET whoami/tokens`: the requesting user, with their tokens.
-pub(crate) fn own_tokens(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) fn own_tokens(call: &RequestContext) -> Result<Typed<UserView>, ApiError> {
     user_response(call, current_user(call)?, StatusCode::OK)
 }
 
@@ -205,7 +201,7 @@ pub(crate) async fn put_own_token(
     call: &RequestContext,
     name: &str,
     body: Body,
-) -> Result<Reply, ApiError> {
+) -> Result<NewToken, ApiError> {
     put_token(call, (current_user(call)?, name), body).await
 }
 
@@ -213,7 +209,7 @@ pub(crate) async fn remove_own_token(
     call: &RequestContext,
     name: &str,
     derived: bool,
-) -> Result<Reply, ApiError> {
+) -> Result<(), ApiError> {
     remove_token(call, (current_user(call)?, name), derived).await
 }
 
@@ -283,9 +279,6 @@ fn current_user(call: &RequestContext) -> Result<&str, ApiError> {
 }
 
 async fn commit(call: &RequestContext, name: &str, change: UserChange) -> Result<(), ApiError> {
-    if !call.api().store.read(|state| state.supports(level::USERS)) {
-        return Err(ApiError::UsersUnsupported);
-    }
     // Two administrators must not remove each other at the same time.
     let _editing = call.shared.logins.editing.lock().await;
     let (store, now) = (&call.api().store, call.api().store.clock().moment());
@@ -348,25 +341,23 @@ pub(super) fn group(path: &str) -> Result<GroupId, ApiError> {
     Ok(GroupId::new(format!("/{inner}")))
 }
 
-fn check_deploy_role(state: &State, permissions: &Permissions) -> Result<(), ApiError> {
-    let problem = if permissions.get(&GroupId::root()) == Some(&Role::Deploy) {
-        "the role deploy needs a group, as in deploy:/shop"
-    } else if permissions.values().any(|role| *role == Role::Deploy)
-        && !state.all_nodes_support(level::DEPLOY_ROLE)
-    {
-        "the role deploy needs bramble 0.4.0 on all nodes, and its feature level. See `bramble node ls`"
-    } else {
-        return Ok(());
-    };
-    Err(ApiError::Argument(problem.into()))
+fn check_deploy_role(permissions: &Permissions) -> Result<(), ApiError> {
+    if permissions.get(&GroupId::root()) == Some(&Role::Deploy) {
+        return Err(ApiError::Argument("the role deploy needs a group, as in deploy:/shop".into()));
+    }
+    Ok(())
 }
 
-fn user_response(call: &RequestContext, name: &str, status: StatusCode) -> Result<Reply, ApiError> {
+fn user_response(
+    call: &RequestContext,
+    name: &str,
+    status: StatusCode,
+) -> Result<Typed<UserView>, ApiError> {
     let view = call.api().store.read(|state| state.users.get_key_value(name).map(view));
     // Another request may have removed it already.
     view.map_or_else(
-        || Ok(reply::empty(StatusCode::NO_CONTENT)),
-        |view| Ok(reply::json(status, &view)),
+        || Ok(Typed::empty(StatusCode::NO_CONTENT)),
+        |view| Ok(Typed::json(status, &view)),
     )
 }
 

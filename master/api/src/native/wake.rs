@@ -3,16 +3,14 @@
 use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
 use bramble_core::command::Command;
 use bramble_core::model::{AppId, DeploymentId};
 use bramble_core::scaling::policy;
-use http::StatusCode;
 use uuid::Uuid;
 
 /// `POST wake/{app}`. Does nothing for a running app, and responds with 409 for an app that a user
 /// stopped.
-pub(crate) async fn wake(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
+pub(crate) async fn wake(call: &RequestContext, id: &AppId) -> Result<(), ApiError> {
     let found = call.api().store.read(|state| {
         let record = state.apps.get(id)?;
         let instances = policy(&record.app).map_or(1, |policy| policy.min.max(1));
@@ -21,7 +19,7 @@ pub(crate) async fn wake(call: &RequestContext, id: &AppId) -> Result<Reply, Api
     let (current_instances, scaled_to_zero, version, instances) =
         found.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
     if current_instances > 0 {
-        return Ok(reply::empty(StatusCode::NO_CONTENT));
+        return Ok(());
     }
     if !scaled_to_zero {
         return Err(ApiError::Stopped(id.clone()));
@@ -30,5 +28,5 @@ pub(crate) async fn wake(call: &RequestContext, id: &AppId) -> Result<Reply, Api
     let (app_id, reason) = (id.clone(), "a request arrived".to_string());
     let scale = Command::Scale { deployment_id, app_id, version, instances, reason };
     change::commit(call, scale).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }

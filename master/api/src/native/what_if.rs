@@ -3,13 +3,12 @@
 use super::{agents, members, stream_permit};
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
 use bramble_core::autopilot::RaftRole;
 use bramble_core::model::{AppId, DataItem, FAILOVER_VOTERS_MIN, NodeId, State, Time};
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_core::units::format_age;
 use bramble_core::what_if::{AppOutcome, BestCopy, Facts, Risk, loss_of};
 use bramble_protocol::native::{AppFate, AppLossView, CopyKind, DataLossView, NodeLossView};
-use http::StatusCode;
 use std::collections::BTreeMap;
 
 /// Each node takes a copy of the state.
@@ -18,8 +17,11 @@ const NODES_MAX: usize = 100;
 const BLOCKERS_MAX: usize = 3;
 const BACKGROUND_NICE: i32 = 10;
 
-pub(crate) async fn what_if(call: &RequestContext, node: Option<&str>) -> Result<Reply, ApiError> {
-    Ok(reply::json(StatusCode::OK, &losses(call, node).await?))
+pub(crate) async fn what_if(
+    call: &RequestContext,
+    node: Option<&str>,
+) -> Result<Vec<NodeLossView>, ApiError> {
+    losses(call, node).await
 }
 
 pub(crate) async fn losses(
@@ -134,11 +136,19 @@ fn app_view(
             (AppFate::Moves, format!("moves to {nodes} after {}", format_age(seconds)))
         }
     };
-    let (reason, remedy) =
+    let (reason, steps) =
         outcome.risk.as_ref().map(|risk| describe(facts, context, app, risk)).unzip();
     let joint = if fate == AppFate::Moves { ", but" } else { ":" };
     let message = reason.map_or(summary.clone(), |reason| format!("{summary}{joint} {reason}"));
-    AppLossView { app: app.to_string(), outcome: fate, moves_to, message, remedy }
+    let remedy = steps.as_ref().map(Remedy::to_string);
+    AppLossView {
+        app: app.to_string(),
+        outcome: fate,
+        moves_to,
+        message,
+        remedy,
+        steps: steps.unwrap_or_default(),
+    }
 }
 
 /// Returns a risk and its remedy.
@@ -147,34 +157,42 @@ fn describe(
     (node, quorum_remedy): (&str, &str),
     app: &AppId,
     risk: &Risk,
-) -> (String, String) {
-    let first =
-        if voters.len() < FAILOVER_VOTERS_MIN { "run at least three masters, then " } else { "" };
+) -> (String, Remedy) {
+    let mut masters = Remedy::default();
+    if voters.len() < FAILOVER_VOTERS_MIN {
+        masters = Remedy::outside("first run at least three masters");
+    }
     match risk {
-        Risk::NoQuorum => ("the masters have no quorum".into(), quorum_remedy.into()),
+        Risk::NoQuorum => ("the masters have no quorum".into(), Remedy::outside(quorum_remedy)),
         Risk::SingleCopy { volume } => (
             format!("volume {volume} has no replica"),
-            format!("{first}bramble volume update {volume} --size SIZE --copies 2 --failover auto"),
+            masters.and_run("protect it", Operation::ProtectVolume { volume: volume.to_string() }),
         ),
         Risk::ManualFailover { volume } => (
-            format!("volume {volume} waits for `bramble volume failover`"),
-            format!(
-                "{first}bramble volume update {volume} --failover auto && bramble restart {app}"
-            ),
+            format!("volume {volume} waits for a manual failover"),
+            masters
+                .and_run("make it automatic", Operation::set_failover(volume, "auto"))
+                .and_run("then", Operation::Restart { app: app.to_string() }),
         ),
         Risk::FailoverBlocked { volume, obstacle } => (
             format!("volume {volume} cannot fail over, because {obstacle}"),
-            format!("remove that obstacle; see `bramble volume inspect {volume}`"),
+            Remedy::run(
+                "remove that obstacle; see",
+                Operation::InspectVolume { volume: volume.to_string() },
+            ),
         ),
         Risk::Pinned => (
             format!("it is pinned to {node}"),
-            format!("after the loss, run `bramble node replace {node} NEW`"),
+            Remedy::run("after the loss", Operation::replace_node(node)),
         ),
         Risk::NeverReplaced => (
             "its unreachableStrategy is disabled".into(),
-            "set an unreachableStrategy with a time".into(),
+            Remedy::edit("set an unreachableStrategy with a time"),
         ),
-        Risk::Deploying => ("its deployment has not finished".into(), format!("bramble why {app}")),
+        Risk::Deploying => (
+            "its deployment has not finished".into(),
+            Operation::Why { app: app.to_string() }.into(),
+        ),
         Risk::NoNodeFits(blockers) => {
             let reasons = blockers.iter().filter_map(|(id, reasons)| {
                 Some(format!("; {}: {}", state.agent_name(id), reasons.first()?.describe()))
@@ -182,25 +200,26 @@ fn describe(
             let reasons: String = reasons.take(BLOCKERS_MAX).collect();
             (
                 format!("a task fits no other node{reasons}"),
-                "add a node that fits, or lower the app's requirements".into(),
+                Remedy::edit("add a node that fits, or lower the app's requirements"),
             )
         }
         Risk::ImageLost { image } => (
             format!("no other node has the image {image}"),
-            "load it onto another node with `bramble image load`".into(),
+            Remedy::run("load it onto another node", Operation::LoadImage),
         ),
         Risk::NeedsRegistry { image } => (
             format!("only if its registry still serves {image}"),
-            "wait for its spare copy, which needs the setting spare-images and free disk space"
-                .into(),
+            Remedy::outside(
+                "wait for its spare copy, which needs the setting spare-images and free disk space",
+            ),
         ),
         Risk::NeedsDownload => (
             "only if its fetch URIs can be downloaded".into(),
-            "put those files into its image".into(),
+            Remedy::edit("put those files into its image"),
         ),
         Risk::HostPath { path } => (
             format!("without the files in {node}:{path}"),
-            "use a replicated volume for data, or pin the app".into(),
+            Remedy::edit("use a replicated volume for data, or pin the app"),
         ),
     }
 }
@@ -208,13 +227,14 @@ fn describe(
 pub(super) fn data_view(state: &State, item: DataItem, best: BestCopy, date: Time) -> DataLossView {
     let seconds = |at: Time| date.since_ms(at) / 1000;
     let age = |at: Time| format_age(seconds(at));
-    let view = |copy, at: Option<Time>, message: String, remedy: Option<&str>| DataLossView {
+    let view = |copy, at: Option<Time>, message: String, remedy: Option<Remedy>| DataLossView {
         item: item.clone(),
         copy,
         age_seconds: at.map(seconds),
         directory: None,
         message,
-        remedy: remedy.map(str::to_string),
+        remedy: remedy.as_ref().map(Remedy::to_string),
+        steps: remedy.unwrap_or_default(),
     };
     match best {
         BestCopy::Replica { agent_id, taken_at } => {
@@ -232,8 +252,9 @@ pub(super) fn data_view(state: &State, item: DataItem, best: BestCopy, date: Tim
                 age(started_at)
             );
             let is_damaged = directory.is_none() && state.is_repository_damaged();
-            let remedy = is_damaged
-                .then_some("repair the repository, which is damaged; see `bramble doctor`");
+            let remedy = is_damaged.then(|| {
+                Remedy::run("repair the repository, which is damaged; see", Operation::Doctor)
+            });
             DataLossView { directory, ..view(CopyKind::Backup, Some(started_at), message, remedy) }
         }
         BestCopy::BackupOnNode { started_at } => {
@@ -243,14 +264,14 @@ pub(super) fn data_view(state: &State, item: DataItem, best: BestCopy, date: Tim
                 CopyKind::None,
                 Some(started_at),
                 message,
-                Some("keep the repository on a separate disk, or off-site"),
+                Some(Remedy::outside("keep the repository on a separate disk, or off-site")),
             )
         }
         BestCopy::None => {
             let remedy = if state.backups.is_some() {
-                "run `bramble backup run`, and do not exclude it"
+                Remedy::run("do not exclude it, and back it up", Operation::RunBackup)
             } else {
-                "bramble backup schedule"
+                Operation::ScheduleBackups.into()
             };
             view(
                 CopyKind::None,

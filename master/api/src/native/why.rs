@@ -3,11 +3,11 @@
 use super::forecast::{excluding, view, without_addresses};
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
 use bramble_core::model::{
     AgentId, App, AppId, AppRecord, AuditEntry, AuditRecord, HostAlertKind, Offer, RollbackRecord,
     State, Task, TaskExit, TaskState, Time, Toleration, Unresizable,
 };
+use bramble_core::remedy::Operation;
 use bramble_core::scaling::{has_manual_override, policy};
 use bramble_core::scheduler::{Reason, forecast_pending};
 use bramble_core::services::{self, PortExposure};
@@ -15,7 +15,6 @@ use bramble_protocol::native::{
     AvoidedView, PortConflictView, RollbackTargetView, RolledBackView, TaskExitView, Why,
 };
 use bramble_protocol::timestamp;
-use http::StatusCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -24,7 +23,7 @@ const SECOND_MS: u64 = 1000;
 /// Maximum number of tasks whose progress is shown.
 const PROGRESS_MAX: usize = 10;
 
-pub(crate) async fn why(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
+pub(crate) async fn why(call: &RequestContext, id: &AppId) -> Result<Why, ApiError> {
     let offers = call.api().leader_state().offers.current();
     let store = &call.api().store;
     let mut lacking = if store.read(|state| is_on_networks(state, id)) {
@@ -59,11 +58,11 @@ pub(crate) async fn why(call: &RequestContext, id: &AppId) -> Result<Reply, ApiE
         response.progress.insert(0, (task_id.to_string(), message));
     }
     response.unread_metric = call.api().leader_state().diagnostics.metric_error(id);
-    Ok(reply::json(StatusCode::OK, &response))
+    Ok(response)
 }
 
 /// `GET /v1/bramble/ended`: the recent task exits of all apps, oldest first.
-pub(crate) fn ended(call: &RequestContext) -> Reply {
+pub(crate) fn ended(call: &RequestContext) -> Vec<TaskExitView> {
     let store = &call.api().store;
     let mut all: Vec<TaskExitView> = store.read(|state| {
         let app_exits = |record: &AppRecord| {
@@ -76,7 +75,7 @@ pub(crate) fn ended(call: &RequestContext) -> Reply {
         state.apps.values().flat_map(app_exits).collect()
     });
     all.sort_by(|a, b| a.at.cmp(&b.at));
-    reply::json(StatusCode::OK, &all)
+    all
 }
 
 fn is_on_networks(state: &State, id: &AppId) -> bool {
@@ -170,7 +169,10 @@ fn describe_scaling(record: &AppRecord, now: Time) -> Option<String> {
                 autoscaling.map(|autoscaling| format!("{autoscaling}; ")).unwrap_or_default();
             Some(format!("{autoscaling}the next request starts it"))
         }
-        (0, false, _) => Some(format!("stopped. Start it with: bramble scale {}=1", record.app.id)),
+        (0, false, _) => Some(format!(
+            "stopped. Start it with: {}",
+            Operation::Scale { app: record.app.id.to_string(), instances: 1 }
+        )),
         _ if has_manual_override(record, now) && policy(&record.app).is_some() => {
             Some("scaled manually; autoscaling is paused for 5 minutes".into())
         }

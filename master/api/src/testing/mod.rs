@@ -133,7 +133,8 @@ impl Node {
         };
         let listeners: Listeners = bind(&config).await.unwrap();
         let http = listeners.http();
-        let store = Arc::new(Store::new(State::default()));
+        let store =
+            Arc::new(Store::new(State { level: bramble_core::level::LEVEL, ..State::default() }));
         let memory = Arc::new(MemoryLog::new(store.clone()));
         let hub = Arc::new(Hub::new(store.clock().clone()));
         let agents = Arc::new(setup.agents);

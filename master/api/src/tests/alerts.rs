@@ -46,7 +46,6 @@ async fn node_with_app(setup: Setup) -> Node {
             "containerPath": "/data", "mode": "RW",
             "external": {"name": "db", "provider": "dvdi", "options": {"dvdi/driver": "local"}}}]},
     });
-    node.edit(|state| state.level = bramble_core::level::LEVEL);
     node.edit(add_agent);
     let response = node.request("POST", "/v2/apps", &app.to_string()).await;
     assert_eq!(response.status, 201, "{}", response.text);
@@ -56,8 +55,8 @@ async fn node_with_app(setup: Setup) -> Node {
 
 async fn assert_in_every_output(node: &Node, alert: &Alert) {
     let (kind, subject) = (alert.kind.name(), alert.subject.name());
-    let view =
-        json!({"kind": kind, "subject": subject, "what": alert.what, "remedy": alert.remedy});
+    let view = json!({"kind": kind, "subject": subject, "what": alert.what,
+        "remedy": alert.remedy.to_string(), "steps": alert.remedy});
     let has = |list: &Value| list.as_array().is_some_and(|list| list.contains(&view));
     assert!(has(&node.get("/v1/bramble/status").await.json()["attention"]), "status: {kind}");
     let why = node.get("/v1/bramble/why/shop/web").await.json();
@@ -89,7 +88,9 @@ async fn assert_in_every_output(node: &Node, alert: &Alert) {
 async fn every_kind_reaches_every_output() {
     let node = node_with_app(Setup::default()).await;
     for &kind in AlertKind::ALL {
-        let alerts = ["one", "two"].map(|what| subject(kind).alert(kind, what, "fix it"));
+        let alerts = ["one", "two"].map(|what| {
+            subject(kind).alert(kind, what, bramble_core::remedy::Remedy::outside("fix it"))
+        });
         node.api.leader_state().alerts.set(kind, alerts.to_vec());
         assert_in_every_output(&node, &alerts[1]).await;
         node.api.leader_state().alerts.set(kind, Vec::new());

@@ -9,7 +9,6 @@ const EVENTS: &str = "/v1/bramble/events";
 #[tokio::test]
 async fn requests_are_recorded_with_their_client_but_without_secrets() {
     let node = node_with_users().await;
-    node.edit(|state| state.level = bramble_core::level::LEVEL);
     let token = root(&node, "PUT", "/v1/bramble/users/joe/tokens/ci", &json!({})).await.json();
     let joe = format!("Bearer {}", token["token"].as_str().unwrap());
     let app = r#"{"id": "/shop/web", "cmd": "hidden"}"#;

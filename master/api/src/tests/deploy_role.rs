@@ -4,7 +4,8 @@ use super::users::{node_with_users, root, with};
 use crate::testing::Node;
 use crate::testing::client::TestResponse;
 use crate::testing::state::{add_agent, running};
-use bramble_core::level::{DEPLOY_ROLE, LEVEL};
+use bramble_core::level::LEVEL;
+use bramble_core::remedy::Operation;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -15,7 +16,6 @@ async fn start(rights: Value) -> (Node, String) {
     let node = node_with_users().await;
     node.edit(|state| {
         add_agent(state);
-        state.level = LEVEL;
         state.overlay.since = Some(state.now);
         for agent in state.agents.values_mut() {
             agent.level = LEVEL;
@@ -129,7 +129,7 @@ async fn each_refusal_names_the_grant_that_ends_it() {
         let body = app(patch).to_string();
         refused(
             with(&node, &ci, "PUT", WEB, &body).await,
-            &format!("bramble grant create /shop '{grant}'"),
+            &Operation::Grant { group: "/shop".into(), grants: vec![grant.into()] }.to_string(),
         );
         accepted(root(&node, "PATCH", GRANTS, &json!({"group": "shop", "add": [grant]})).await);
         accepted(with(&node, &ci, "PUT", WEB, &body).await);
@@ -228,22 +228,11 @@ async fn an_administrators_app_in_the_group_can_only_be_stopped_or_replaced() {
 }
 
 #[tokio::test]
-async fn the_role_needs_a_group_and_excludes_older_nodes() {
+async fn the_role_needs_a_group() {
     let (node, _) = start(json!({"/shop": "deploy"})).await;
-    assert_eq!(
-        node.store.read(|state| [DEPLOY_ROLE.first_level() - 1, DEPLOY_ROLE.first_level()]
-            .map(|level| state.refusal_of_level("pi", level).is_some())),
-        [true, false]
-    );
-    node.edit(|state| {
-        state.agents.values_mut().for_each(|agent| agent.level = DEPLOY_ROLE.first_level() - 1)
-    });
-    for (group, text) in [("/", "needs a group"), ("/wiki", "0.4.0 on all nodes")] {
-        let response =
-            root(&node, "PUT", "/v1/bramble/users/ann", &json!({"rights": {group: "deploy"}}))
-                .await;
-        assert!(response.text.contains(text), "{}", response.text);
-    }
+    let user = json!({"rights": {"/": "deploy"}});
+    let response = root(&node, "PUT", "/v1/bramble/users/ann", &user).await;
+    assert!(response.text.contains("needs a group"), "{}", response.text);
 }
 
 #[tokio::test]

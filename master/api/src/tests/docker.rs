@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 async fn current_node() -> Node {
     let node = node().await;
     node.edit(|state| {
-        state.level = LEVEL;
         state.agents.values_mut().for_each(|agent| agent.level = LEVEL);
     });
     node
@@ -83,7 +82,7 @@ async fn a_write_names_the_command_to_use() {
         ("POST", "/v1.44/containers/a/restart", "restart"),
         ("POST", "/containers/a/exec", "exec"),
         ("DELETE", "/containers/json", "rm"),
-        ("POST", "/images/create?fromImage=a", "update"),
+        ("POST", "/images/create?fromImage=a", "app update"),
         ("POST", "/v2/apps", "help"),
     ] {
         let response = socket(&node).await.request(method, path, &[], "").await;

@@ -30,7 +30,7 @@ async fn node() -> Node {
         own_ports: vec![],
         occupied_ports: vec![],
         denied: <_>::default(),
-        supports_jobs: true,
+        knows_jobs: true,
         kv: <_>::default(),
         api_port: None,
         tunnels: <_>::default(),
@@ -43,6 +43,7 @@ fn reason() -> Value {
         "reason": "InsufficientCpus",
         "missing": "cpus: needs 1, 0.5 free, 0.5 short",
         "change": "set cpus to 0.5 or less, or free 0.5",
+        "steps": [{"step": "edit", "advice": "set cpus to 0.5 or less, or free 0.5"}],
     })
 }
 

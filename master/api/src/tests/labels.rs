@@ -61,7 +61,7 @@ fn the_reference_is_current() {
         writeln!(page, "\n## {}\n\n{columns}", heading(labels[0].topic)).unwrap();
         for label in labels {
             let prefix = if label.topic == LabelTopic::Route { "HAPROXY_0_" } else { "" };
-            let restarts = if label.in_place_from.is_some() { "No" } else { "Yes" };
+            let restarts = if label.restarts_tasks() { "Yes" } else { "No" };
             let (name, values, description) = (label.name, label.values, label.description);
             writeln!(page, "| `{prefix}{name}` | {values} |{description} | {restarts} |").unwrap();
         }

@@ -1,18 +1,11 @@
 //! Large and unusual definitions are either rejected with a reason or handled within bounds.
 
 use crate::testing::Node;
-use bramble_core::level::LEVEL;
 use serde_json::{Value, json};
-
-async fn node() -> Node {
-    let node = Node::start().await;
-    node.edit(|state| state.level = LEVEL);
-    node
-}
 
 #[tokio::test]
 async fn definitions_that_could_never_work_are_rejected() {
-    let node = node().await;
+    let node = Node::start().await;
     let large_env: serde_json::Map<_, _> =
         (0..22).map(|n| (format!("V{n}"), json!("x".repeat(100_000)))).collect();
     for (field, value, expected) in [
@@ -48,19 +41,8 @@ async fn definitions_that_could_never_work_are_rejected() {
 }
 
 #[tokio::test]
-async fn a_pattern_that_older_masters_cannot_compile_waits_for_their_upgrade() {
-    let node = node().await;
-    let app =
-        json!({"id": "/a", "cmd": "true", "constraints": [["hostname", "LIKE", r"\w{8}-\w{4}"]]});
-    for (level, status) in [(4, 422), (LEVEL, 201)] {
-        node.edit(|state| state.level = level);
-        assert_eq!(node.request("POST", "/v2/apps", &app.to_string()).await.status, status);
-    }
-}
-
-#[tokio::test]
 async fn retained_versions_are_limited_in_bytes() {
-    let node = node().await;
+    let node = Node::start().await;
     for update in 0..12 {
         let app =
             json!({"cmd": format!("sleep {update}"), "labels": {"BIG": "x".repeat(3_000_000)}});
@@ -73,7 +55,7 @@ async fn retained_versions_are_limited_in_bytes() {
 
 #[tokio::test]
 async fn all_definitions_together_are_limited() {
-    let node = node().await;
+    let node = Node::start().await;
     let app = json!({"cmd": "true", "labels": {"BIG": "x".repeat(3_500_000)}}).to_string();
     for number in 0..19 {
         assert_eq!(node.request("PUT", &format!("/v2/apps/a{number}"), &app).await.status, 201);

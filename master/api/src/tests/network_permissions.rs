@@ -126,7 +126,6 @@ async fn the_networks_of_other_groups_are_hidden() {
 #[tokio::test]
 async fn keys_need_the_role_for_everything_that_shares_their_space() {
     let node = shared_node().await;
-    node.edit(|state| state.level = bramble_core::level::KV.first_level());
     let auth = basic("joe", "joe-password");
     let status = async |method: &str, path: &str, body: &str| {
         with(&node, &auth, method, path, body).await.status

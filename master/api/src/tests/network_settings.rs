@@ -3,7 +3,6 @@
 use super::networks::{app_on, cidr, deploy, node, run_task};
 use crate::testing::Node;
 use crate::testing::client::TestResponse;
-use bramble_core::level;
 use bramble_core::model::{Agent, AgentId, ClusterSettings};
 use bramble_protocol::settings::{self, Scope, stored};
 use serde_json::{Value, json};
@@ -17,7 +16,6 @@ async fn patch(node: &Node, query: &str, body: &Value) -> TestResponse {
 #[tokio::test]
 async fn settings_are_changed_and_reset() {
     let node = node().await;
-    node.edit(|state| state.level = level::DOCKER_LIFECYCLE.first_level());
     let mut defaults = json!({
         "dropout-tolerance": "auto", "network-range": "auto", "network-transport": "wireguard",
         "cluster-address": "none", "trusted-proxies": "none",
@@ -31,8 +29,6 @@ async fn settings_are_changed_and_reset() {
     };
     add_masters(&mut defaults);
     assert_eq!(node.get(SETTINGS).await.json(), defaults);
-    let too_new = patch(&node, "", &json!({"webhook": "http://a.test/"})).await;
-    assert!(too_new.text.contains("all masters to be upgraded"), "{too_new:?}");
     let mut changed = json!({
         "dropout-tolerance": "30s", "network-range": "10.64.0.0/16", "network-transport": "plain",
         "cluster-address": "192.168.1.250", "trusted-proxies": "192.168.1.2, fd00::/8,192.168.1.2",
@@ -88,9 +84,6 @@ async fn an_invalid_value_changes_nothing() {
         let response = patch(&node, "", &json!({ "dropout-tolerance": "9s", name: value })).await;
         assert!(response.status == 422 && response.text.contains(message), "{value}: {response:?}");
     }
-    node.edit(|state| state.level = level::NETWORKS.first_level() - 1);
-    let both = json!({ "dropout-tolerance": "9s", "network-transport": "plain" });
-    assert_eq!(patch(&node, "", &both).await.status, 409);
     assert!(node.memory.commands.lock().is_empty());
     assert_eq!(patch(&node, "", &json!({ "dropout-tolerance": "9s" })).await.status, 200);
 }

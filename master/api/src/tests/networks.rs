@@ -2,7 +2,6 @@
 
 use crate::testing::Node;
 use crate::testing::state::{AGENT, add_agent, running};
-use bramble_core::level;
 use bramble_core::model::*;
 use serde_json::{Value, json};
 
@@ -16,7 +15,7 @@ pub(super) fn cidr(text: &str) -> Ipv4Cidr {
 pub(super) async fn node() -> Node {
     let node = Node::start().await;
     node.edit(|state| {
-        (state.level, state.overlay.since) = (level::NETWORKS.first_level(), Some(Time(1)));
+        state.overlay.since = Some(Time(1));
         add_agent(state);
         let agent = state.agents.get_mut(&AgentId::new(AGENT)).unwrap();
         agent.reach.ip = "192.168.1.10".into();
@@ -86,9 +85,6 @@ async fn invalid_networks_are_rejected() {
         let response = node.request("POST", NETWORKS, &body.to_string()).await;
         assert!(response.status == 422 && response.text.contains(message), "{body}: {response:?}");
     }
-    node.edit(|state| state.level = level::NETWORKS.first_level() - 1);
-    let response = node.request("POST", NETWORKS, r#"{"name":"a"}"#).await;
-    assert!(response.status == 409 && response.text.contains("upgraded"), "{response:?}");
     assert!(node.memory.commands.lock().is_empty());
 }
 

@@ -17,7 +17,6 @@ const FILE: &str =
 async fn node() -> Node {
     let node = Node::start_with(Agents::one().await).await;
     node.edit(|state| {
-        state.level = LEVEL;
         state.overlay.since = Some(Time(1));
         add_agent(state);
         for agent in state.agents.values_mut() {

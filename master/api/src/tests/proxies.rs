@@ -2,7 +2,6 @@
 
 use super::users::{JSON, root};
 use crate::testing::{Node, Setup};
-use bramble_core::level;
 use bramble_core::model::NodeId;
 use bramble_master::masters::LeaderRoute;
 use serde_json::json;
@@ -12,7 +11,6 @@ const JOIN_TOKEN: &str = "/v1/bramble/token";
 
 /// Adds a user who can only view, and returns an `Authorization` header for that user.
 async fn add_viewer(node: &Node) -> String {
-    node.edit(|state| state.level = level::USERS.first_level());
     let user = json!({"password": "ann-password", "rights": {"/": "view"}});
     assert_eq!(root(node, "PUT", "/v1/bramble/users/ann", &user).await.status, 201);
     let token = root(node, "PUT", "/v1/bramble/users/ann/tokens/test", &json!({})).await;
@@ -51,7 +49,6 @@ async fn proxied_requests_must_authenticate() {
 #[tokio::test]
 async fn a_cluster_without_users_is_closed_to_proxied_requests() {
     let node = Node::start().await;
-    node.edit(|state| state.level = level::USERS.first_level());
     let subscribe = json!({"type": "SUBSCRIBE",
         "subscribe": {"framework_info": {"user": "root", "name": "test"}}});
     let user = json!({"password": "joe-password", "rights": {"/": "admin"}});

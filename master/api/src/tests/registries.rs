@@ -6,7 +6,6 @@ use serde_json::json;
 #[tokio::test]
 async fn invalid_and_untested_values_store_nothing() {
     let node = node_with_users().await;
-    node.edit(|state| state.level = bramble_core::level::LEVEL);
     let path = "/v1/bramble/registries/nas.lan:5000";
     for (path, body, expected) in [
         (path, json!({}), "/username"),

@@ -36,6 +36,9 @@ async fn node_with(agents: Agents) -> Node {
                 instance.goal = Goal::Stopped;
             }
         }
+        // The migration writes the records of these reservations.
+        all.level = 0;
+        bramble_core::state_machine::migrate(all, bramble_core::level::LEVEL);
     });
     node
 }
@@ -95,9 +98,6 @@ async fn one_task_is_wiped_by_its_id() {
 #[tokio::test]
 async fn persistent_volumes_cannot_shrink_or_be_removed() {
     let node = node().await;
-    let too_early = node.request("PUT", "/v2/apps/db?force=true", r#"{"mem":32}"#).await;
-    assert_eq!(too_early.status, 409, "{}", too_early.text);
-    node.edit(|state| state.level = bramble_core::level::VOLUMES.first_level());
     let volumes = |size: u32| {
         json!({"container": {"type": "MESOS", "volumes":
             [{"containerPath": "data", "mode": "RW", "persistent": {"size": size}}]}})

@@ -3,7 +3,6 @@
 use super::users::{basic, root, with};
 use crate::testing::agent::Agents;
 use crate::testing::{Node, state};
-use bramble_core::level::LEVEL;
 use bramble_core::model::Time;
 use bramble_protocol::native::EXEC_UPGRADE;
 use futures_util::future::join_all;
@@ -20,7 +19,6 @@ const LOGIN: &str = "login-0123abcd-laptop";
 async fn node() -> Node {
     let node = Node::start_with(Agents::one().await).await;
     node.edit(|all| {
-        all.level = LEVEL;
         state::add_agent(all);
         state::add_app(all, "/a", 1);
         state::running(all, "/a", "1");

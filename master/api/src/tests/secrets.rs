@@ -133,7 +133,7 @@ async fn why_and_the_queue_name_a_missing_secret() {
         own_ports: vec![],
         occupied_ports: vec![],
         denied: <_>::default(),
-        supports_jobs: true,
+        knows_jobs: true,
         kv: <_>::default(),
         api_port: None,
         tunnels: <_>::default(),

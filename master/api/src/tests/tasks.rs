@@ -162,7 +162,7 @@ fn offer() -> Offer {
         own_ports: vec![],
         occupied_ports: vec![],
         denied: <_>::default(),
-        supports_jobs: true,
+        knows_jobs: true,
         kv: <_>::default(),
         api_port: None,
         tunnels: <_>::default(),

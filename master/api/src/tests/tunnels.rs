@@ -3,7 +3,6 @@
 use super::networks::{app_on, cidr, deploy, node, run_task};
 use crate::testing::Node;
 use crate::testing::state::{AGENT, waiting};
-use bramble_core::level;
 use bramble_core::model::*;
 use serde_json::{Value, json};
 
@@ -39,7 +38,7 @@ fn offer(node: &Node, id: &str, tunnels: TunnelReport) {
         own_ports: vec![],
         occupied_ports: vec![],
         denied: <_>::default(),
-        supports_jobs: true,
+        knows_jobs: true,
         kv: <_>::default(),
         api_port: None,
         tunnels,
@@ -103,52 +102,30 @@ async fn a_tunnel_that_is_down_is_reported_once_with_its_port() {
 }
 
 #[tokio::test]
-async fn old_and_unreachable_nodes_fail_the_check() {
+async fn an_unreachable_node_fails_the_check() {
     let node = two_agents().await;
     offer(&node, AGENT, report(OTHER, TunnelState::Down));
-    let edit = |change: fn(&mut Agent)| {
-        node.edit(|state| change(state.agents.get_mut(&AgentId::new(OTHER)).unwrap()))
-    };
-    edit(|agent| agent.reachable = false);
-    let tunnels = node.request("POST", CHECK, "").await.json();
-    assert_eq!(
-        (problems(&tunnels), &tunnels["supported"]),
-        (vec!["node2 unreachable".into()], &json!(true))
-    );
-    edit(|agent| (agent.reachable, agent.tunnel) = (true, None));
-    offer(&node, AGENT, TunnelReport { ready: true, ..<_>::default() });
-    let tunnels = node.request("POST", CHECK, "").await.json();
-    assert_eq!(
-        (problems(&tunnels), &tunnels["supported"]),
-        (vec!["node2 unsupported".into()], &json!(false))
-    );
-    // Masters of the previous version could not read the command.
-    node.edit(|state| state.level = level::NETWORKS.first_level() - 1);
-    node.memory.commands.lock().clear();
-    assert_eq!(problems(&node.request("POST", CHECK, "").await.json()), ["cluster unsupported"]);
-    assert!(node.memory.commands.lock().is_empty());
+    node.edit(|state| state.agents.get_mut(&AgentId::new(OTHER)).unwrap().reachable = false);
+    assert_eq!(problems(&node.request("POST", CHECK, "").await.json()), ["node2 unreachable"]);
 }
 
 #[tokio::test]
-async fn why_explains_a_full_subnet_and_an_old_agent() {
-    let node = two_agents().await;
+async fn why_explains_a_full_subnet() {
+    let node = node().await;
+    offer(&node, AGENT, TunnelReport::default());
     let dry_run =
         node.request("POST", "/v2/apps?dryRun=true", &app_on("/db", "back").to_string()).await;
     assert_eq!(dry_run.json()["unplaced"], 0, "no subnet is needed before the first network");
     deploy(&node, &app_on("/db", "back")).await;
     node.edit(|state| {
         state.overlay.subnets.get_mut(&AgentId::new(AGENT)).unwrap().cidr = cidr("10.176.0.0/30");
-        state.agents.get_mut(&AgentId::new(OTHER)).unwrap().tunnel = None;
         waiting(state, "/db", "next");
     });
     run_task(&node, "/db", 2);
     let outlook = &node.get("/v1/bramble/why/db").await.json()["outlook"];
-    let reasons = [0, 1].map(|at| &outlook["agents"][at]["reasons"][0]["missing"]);
-    let expected = [
-        "all 1 addresses of the node's subnet 10.176.0.0/30 are in use",
-        "this version of bramble does not support networks",
-    ];
-    assert_eq!((json!(reasons), &outlook["unplaced"]), (json!(expected), &json!(1)), "{outlook}");
-    let expected = ["node1 addresses-exhausted", "node2 unsupported"];
-    assert_eq!(problems(&node.get(TUNNELS).await.json()), expected);
+    let missing = &outlook["agents"][0]["reasons"][0]["missing"];
+    assert_eq!(missing, "all 1 addresses of the node's subnet 10.176.0.0/30 are in use");
+    assert!(
+        problems(&node.get(TUNNELS).await.json()).contains(&"node1 addresses-exhausted".into())
+    );
 }

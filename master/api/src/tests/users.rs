@@ -6,7 +6,6 @@ use crate::testing::{Node, Setup};
 use argon2::{Argon2, Params, PasswordHasher};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use bramble_core::level;
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -41,7 +40,6 @@ pub(super) async fn with(
 
 pub(super) async fn node_with_users() -> Node {
     let node = Node::start().await;
-    node.edit(|state| state.level = level::USERS.first_level());
     for (name, permissions) in [("joe", json!({"/shop": "operate"})), ("ann", json!({"/": "view"}))]
     {
         let user = json!({"password": format!("{name}-password"), "rights": permissions});
@@ -55,7 +53,6 @@ pub(super) async fn node_with_users() -> Node {
 #[tokio::test]
 async fn the_paths_of_admin_router_respond_like_their_targets() {
     let node = node_with_users().await;
-    node.edit(|state| state.level = level::LEVEL);
     let (app, job) =
         (r#"{"id": "/invalid"}"#, r#"{"name": "a", "command": "true", "schedule": "R//P1D"}"#);
     for (prefix, method, path, body) in [
@@ -91,7 +88,6 @@ async fn the_paths_of_admin_router_respond_like_their_targets() {
 #[tokio::test]
 async fn only_administrators_reach_the_backup_job_and_its_data() {
     let node = node_with_users().await;
-    node.edit(|state| state.level = level::LEVEL);
     let operator = json!({"password": "max-password", "rights": {"/": "operate"}});
     assert_eq!(root(&node, "PUT", "/v1/bramble/users/max", &operator).await.status, 201);
     let job = |name: &str| json!({"name": name, "command": "true", "schedule": "0 4 1 1 *"});
@@ -324,7 +320,6 @@ async fn the_web_ui_has_a_session_login() {
 #[tokio::test]
 async fn the_setup_code_creates_exactly_one_user() {
     let node = Node::start().await;
-    node.edit(|state| state.level = level::USERS.first_level());
     let code = async || root(&node, "POST", "/v1/bramble/first-user", &json!({})).await;
     let first = code().await.json()["code"].as_str().expect("a code").to_string();
     assert_eq!(code().await.json()["code"], json!(first), "the setup code is stable");
@@ -359,7 +354,6 @@ async fn a_chosen_setup_code_or_its_hash_creates_the_first_user() {
     let hash = "$y$j75$abcdefghijklmnop1234A.$xySnsZx6A2sNJZd.QB94YhFcEe55n99D9D5AU7IE3GC";
     for chosen in ["thorny berries", hash] {
         let node = Node::set_up(Setup { setup_code: Some(chosen), ..Setup::default() }).await;
-        node.edit(|state| state.level = level::USERS.first_level());
         let mut client = node.tcp().await;
         assert!(client.request("GET", "/ui/login", &[], "").await.text.contains("/ui/first-user"));
         for (code, status) in
@@ -378,7 +372,6 @@ const BROWSER: [(&str, &str); 2] = [("Host", "pi-1.local:8080"), ("Accept", "tex
 #[tokio::test]
 async fn creating_the_first_user_over_http_ends_with_a_confirmation_and_a_link_to_https() {
     let node = Node::set_up(Setup { https: true, ..Setup::default() }).await;
-    node.edit(|state| state.level = level::USERS.first_level());
     let code = root(&node, "POST", "/v1/bramble/first-user", &json!({})).await.json();
     let form = format!("code={}&user=ann&password=ann-password", code["code"].as_str().unwrap());
     let mut client = node.tcp().await;
@@ -398,7 +391,6 @@ async fn creating_the_first_user_over_http_ends_with_a_confirmation_and_a_link_t
 #[tokio::test]
 async fn forms_on_http_pages_lead_to_a_link_instead_of_a_redirect_to_https() {
     let node = Node::set_up(Setup { https: true, ..Setup::default() }).await;
-    node.edit(|state| state.level = level::USERS.first_level());
     let user = json!({"password": "ann-password", "rights": {"/": "view"}});
     assert_eq!(root(&node, "PUT", "/v1/bramble/users/ann", &user).await.status, 201);
     let mut client = node.tcp().await;
@@ -422,8 +414,6 @@ async fn invalid_users_are_rejected_with_the_reason() {
         root(&node, "PUT", &format!("/v1/bramble/users/{name}"), &body).await
     };
     let valid = json!({"password": "long enough", "rights": {"/": "view"}});
-    assert_eq!(put("joe", valid.clone()).await.status, 409, "the feature level is too low");
-    node.edit(|state| state.level = level::USERS.first_level());
     for (name, body, expected) in [
         ("a:b", valid.clone(), "invalid name"),
         ("joe", json!({"password": "short", "rights": {"/": "view"}}), "8 characters"),
@@ -466,7 +456,6 @@ async fn a_client_that_times_out_during_the_password_check_succeeds_later() {
 async fn volumes_are_protected_by_the_permissions_of_their_group() {
     const VOLUMES: &str = "/v1/bramble/volumes";
     let node = node_with_users().await;
-    node.edit(|state| state.level = level::VOLUMES.first_level());
     let (joe, ann) = (basic("joe", "joe-password"), basic("ann", "ann-password"));
     assert_eq!(root(&node, "POST", VOLUMES, &json!({"name": "payroll"})).await.status, 201);
     for (group, status) in [("/", 403), ("/shop", 201)] {
@@ -502,7 +491,6 @@ async fn volumes_are_protected_by_the_permissions_of_their_group() {
 #[tokio::test]
 async fn a_token_is_revoked_with_all_that_derive_from_it() {
     let node = node_with_users().await;
-    node.edit(|state| state.level = bramble_core::level::LEVEL);
     let bearer = |body: serde_json::Value| format!("Bearer {}", body["token"].as_str().unwrap());
     let (own, of_joe) = ("/v1/bramble/whoami/tokens", "/v1/bramble/users/joe/tokens");
     let other = bearer(root(&node, "PUT", &format!("{of_joe}/other"), &json!({})).await.json());

@@ -9,4 +9,5 @@ mod idle;
 pub(super) mod listen;
 pub(super) mod query;
 pub(super) mod reply;
+pub(super) mod response;
 pub(crate) mod websocket;

@@ -27,20 +27,10 @@ impl Query {
         self.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str())
     }
 
-    /// Returns all values of `key`.
-    pub(crate) fn all<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a str> {
-        self.0.iter().filter(move |(k, _)| k == key).map(|(_, v)| v.as_str())
-    }
-
     /// Returns a boolean parameter. Case is ignored because Python clients send `True`; any other
     /// value is false.
-    pub(crate) fn flag(&self, key: &str, default: bool) -> bool {
-        self.get(key).map_or(default, |value| value.eq_ignore_ascii_case("true"))
-    }
-
-    /// Returns the value of `key` as a number, or `None` if it is missing or invalid.
-    pub(crate) fn number<T: std::str::FromStr>(&self, key: &str) -> Option<T> {
-        self.get(key).and_then(|value| value.parse().ok())
+    pub(crate) fn flag(&self, key: &str) -> bool {
+        self.get(key).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 }
 
@@ -49,19 +39,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_lists_and_numbers_are_parsed() {
-        let uri = "/x?force=True&scale=False&embed=a&embed=b%2Cc&n=7&m=x&s&arg=a+b"
-            .parse::<Uri>()
-            .unwrap();
-        let query = Query::of(&uri);
-        assert!(query.flag("force", false));
-        assert!(!query.flag("scale", true));
-        assert!(!query.flag("s", true));
-        assert!(query.flag("absent", true));
-        assert_eq!(query.all("embed").collect::<Vec<_>>(), ["a", "b,c"]);
+    fn flags_and_values_are_parsed() {
+        let query = Query::of(&"/x?force=True&scale=False&s&arg=a+b".parse().unwrap());
+        assert_eq!(
+            ["force", "scale", "s", "absent"].map(|key| query.flag(key)),
+            [true, false, false, false]
+        );
         assert_eq!(query.get("arg"), Some("a b"));
-        assert_eq!(query.number::<u32>("n"), Some(7));
-        assert_eq!(query.number::<u32>("m"), None);
         assert!(Query::of(&"/x".parse().unwrap()).get("a").is_none());
     }
 }

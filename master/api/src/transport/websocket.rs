@@ -1,9 +1,10 @@
 //! The server's side of the WebSocket handshake.
 
-use super::reply::{self, Reply};
+use super::response::Typed;
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::limits::LINGER_TIMEOUT;
+use bramble_protocol::operations::content::Empty;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, StatusCode, header};
 use hyper::upgrade::{OnUpgrade, Upgraded};
@@ -45,7 +46,7 @@ impl Handshake {
     }
 
     /// Responds to the request, and runs `session` until it returns or the client's access ends.
-    pub(crate) fn accept<S>(self, call: &RequestContext, session: S) -> Reply
+    pub(crate) fn accept<S>(self, call: &RequestContext, session: S) -> Typed<Empty>
     where
         S: for<'a> FnOnce(&'a mut WebSocket) -> BoxFuture<'a, ()> + Send + 'static,
     {
@@ -66,7 +67,7 @@ impl Handshake {
             };
             access.revoked.run_until_cancelled(serving).await;
         });
-        let mut response = reply::empty(StatusCode::SWITCHING_PROTOCOLS);
+        let mut response = Typed::empty(StatusCode::SWITCHING_PROTOCOLS);
         let headers = response.headers_mut();
         headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
         headers.insert(header::UPGRADE, HeaderValue::from_static(WEBSOCKET));

@@ -8,9 +8,10 @@ use super::views;
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::transport::compress;
-use crate::transport::reply::Reply;
+use crate::transport::response::Typed;
 use crate::transport::websocket::{Handshake, WebSocket};
 use bramble_master::masters::LeaderRoute;
+use bramble_protocol::operations::content::Empty;
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
 use hyper::upgrade::OnUpgrade;
@@ -37,7 +38,7 @@ pub(crate) fn live(
     call: &RequestContext,
     path: &str,
     upgrade: Option<OnUpgrade>,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<Empty>, ApiError> {
     let handshake = Handshake::of(call, upgrade)?;
     let permit = call.shared.web_ui.sockets.clone().try_acquire_owned();
     let permit = permit.map_err(|_| ApiError::TooManyStreams)?;

@@ -16,6 +16,7 @@ use axum::body::Body;
 use bramble_core::command::{Command, UserChange};
 use bramble_core::model::DAY_MS;
 use bramble_core::model::Time;
+use bramble_protocol::operations as op;
 use bramble_protocol::secret::Secret;
 use bramble_ui::{LoginError, LoginForm, LoginStage};
 use http::header::{HOST, LOCATION, ORIGIN, REFERER, SET_COOKIE};
@@ -75,7 +76,7 @@ pub(crate) fn redirect_to_https(
     (shared.api.tls)()?;
     let host = request.headers().get(HOST)?.to_str().ok()?;
     let url = format!("https://{host}{}", request.uri().path_and_query()?);
-    let is_user_created = Query::of(request.uri()).flag(CREATED, false);
+    let is_user_created = Query::of(request.uri()).flag(CREATED);
     let referer = request.headers().get(REFERER).and_then(|referer| referer.to_str().ok());
     if is_user_created
         || referer.is_some_and(|referer| referer.starts_with(&format!("http://{host}/")))
@@ -94,10 +95,11 @@ fn has_users(shared: &Shared) -> bool {
 fn render_form(
     call: &RequestContext,
     next: &str,
+    is_created: bool,
     error: Option<(LoginError<'_>, &str)>,
 ) -> Result<String, ApiError> {
     let stage = match has_users(&call.shared) {
-        true if call.query.flag(CREATED, false) => LoginStage::UserCreated,
+        true if is_created => LoginStage::UserCreated,
         true => LoginStage::HasUsers,
         false if call.shared.setup_code.is_some() => LoginStage::FirstUser,
         false if setup_code::stored_code(&call.shared)?.is_some() => LoginStage::FirstUser,
@@ -122,13 +124,13 @@ fn reject(
         }
         _ => return Err(error),
     };
-    Ok(page(status, render_form(call, next, Some((shown, username)))?))
+    Ok(page(status, render_form(call, next, false, Some((shown, username)))?))
 }
 
 /// `GET /ui/login`.
-pub(crate) fn login_form(call: &RequestContext) -> Result<Reply, ApiError> {
-    let next = call.query.get("next").unwrap_or("/ui/");
-    Ok(page(StatusCode::OK, render_form(call, next, None)?))
+pub(crate) fn login_form(call: &RequestContext, op: &op::UiLoginForm) -> Result<Reply, ApiError> {
+    let next = op.next.as_deref().unwrap_or("/ui/");
+    Ok(page(StatusCode::OK, render_form(call, next, op.created, None)?))
 }
 
 async fn fields(call: &RequestContext, body: Body) -> Result<Query, ApiError> {

@@ -6,11 +6,12 @@ use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::log_merge::{FollowEnd, LogItem, LogMerge, prefixed, unreachable_notice};
 use crate::native::{app_logs, stream_permit};
-use crate::transport::reply::Reply;
+use crate::transport::response::Typed;
 use crate::transport::websocket::Handshake;
 use bramble_core::model::{AppId, GroupId, InstanceId, Time};
 use bramble_protocol::logs::TaskSelector;
 use bramble_protocol::operations as op;
+use bramble_protocol::operations::content::Empty;
 use futures_util::{SinkExt, StreamExt};
 use hyper::upgrade::OnUpgrade;
 use tokio_tungstenite::tungstenite::Message;
@@ -20,7 +21,7 @@ pub(crate) fn logs(
     call: &RequestContext,
     op: op::UiLogs,
     upgrade: Option<OnUpgrade>,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<Empty>, ApiError> {
     let op::UiLogs { app, instance, task, follow, tail, since, until, grep } = op;
     let id = AppId::new(format!("/{app}"));
     app_logs::permit(call, &id)?;

@@ -10,6 +10,7 @@ use crate::transport::query::Query;
 use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::model::{AgentId, AppId};
+use bramble_protocol::operations as op;
 use bramble_protocol::usage::{Span, UsageStep};
 use bramble_ui::parts::{self, NodeSystem, UsageOf};
 use http::header::{CACHE_CONTROL, CONTENT_DISPOSITION};
@@ -67,10 +68,10 @@ pub(crate) fn join(call: &RequestContext) -> Result<Reply, ApiError> {
 }
 
 /// `GET /ui/vendor-data?from=&checksum=`: downloads the script with which cloud-init installs a node and joins it.
-pub(crate) fn vendor_data(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) fn vendor_data(call: &RequestContext, op: &op::UiVendorData) -> Result<Reply, ApiError> {
     const TEMPLATE: &str = include_str!("../../../../cross/packaging/vendor-data.sh");
     let token = call.join_token()?;
-    let from = call.query.get("from").unwrap_or_default().trim();
+    let from = op.from.trim();
     // It becomes a part of a shell script.
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._~:/%@+-".contains(c);
     let is_url = ["http://", "https://"].iter().any(|scheme| from.starts_with(scheme));
@@ -80,12 +81,7 @@ pub(crate) fn vendor_data(call: &RequestContext) -> Result<Reply, ApiError> {
             "from must be the URL of a release's directory, such as https://example.org/bramble";
         return Err(ApiError::Argument(hint.into()));
     }
-    let checksum = call
-        .query
-        .get("checksum")
-        .and_then(|line| line.split_whitespace().next())
-        .unwrap_or_default()
-        .to_ascii_lowercase();
+    let checksum = op.checksum.split_whitespace().next().unwrap_or_default().to_ascii_lowercase();
     let is_sha256 = checksum.len() == 64 && checksum.bytes().all(|byte| byte.is_ascii_hexdigit());
     let is_unneeded = from.is_empty() && checksum.is_empty();
     if !is_sha256 && !is_unneeded {
@@ -127,26 +123,39 @@ pub(crate) async fn os_log(
     Ok(page(StatusCode::OK, parts::system_log(language(&call.headers), &text)))
 }
 
-pub(crate) async fn usage_of_app(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
+pub(crate) async fn usage_of_app(
+    call: &RequestContext,
+    id: &AppId,
+    name: Option<&str>,
+) -> Result<Reply, ApiError> {
     let record = call.api().store.read(|state| state.apps.get(id).cloned());
     let record = record.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
-    Ok(charts(call, UsageOf::App(&record), &native::steps_of_app(call, id, span(call)).await))
+    Ok(charts(
+        call,
+        UsageOf::App(&record),
+        span(name),
+        &native::steps_of_app(call, id, span(name)).await,
+    ))
 }
 
-pub(crate) async fn usage_of_node(call: &RequestContext, agent: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn usage_of_node(
+    call: &RequestContext,
+    agent: &str,
+    name: Option<&str>,
+) -> Result<Reply, ApiError> {
     let agent = AgentId::new(agent);
-    let steps = native::steps_of_node(call, &agent, span(call)).await?;
+    let steps = native::steps_of_node(call, &agent, span(name)).await?;
     let total = call.api().store.read(|state| state.agents.get(&agent).map(|agent| agent.total));
-    Ok(charts(call, UsageOf::Node(total.unwrap_or_default()), &steps))
+    Ok(charts(call, UsageOf::Node(total.unwrap_or_default()), span(name), &steps))
 }
 
-fn span(call: &RequestContext) -> Span {
-    if call.query.get("span") == Some("day") { Span::Day } else { Span::Hour }
+fn span(name: Option<&str>) -> Span {
+    if name == Some("day") { Span::Day } else { Span::Hour }
 }
 
-fn charts(call: &RequestContext, of: UsageOf<'_>, steps: &[UsageStep]) -> Reply {
+fn charts(call: &RequestContext, of: UsageOf<'_>, span: Span, steps: &[UsageStep]) -> Reply {
     let now_s = call.shared.api.store.date().0 / 1000;
-    page(StatusCode::OK, parts::usage(language(&call.headers), of, span(call), steps, now_s))
+    page(StatusCode::OK, parts::usage(language(&call.headers), of, span, steps, now_s))
 }
 
 /// `POST /ui/backup`: downloads a backup encrypted with the form's passphrase.

@@ -5,20 +5,14 @@ use super::{POLICY, language, page, usage};
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::native;
-use crate::transport::reply::{self, Reply};
+use crate::transport::reply::Reply;
 use bramble_core::model::{GroupId, State};
 use bramble_ui::{ClusterSnapshot, Page};
-use http::header::{ACCEPT, CONTENT_SECURITY_POLICY, HOST, LOCATION};
-use http::{HeaderValue, StatusCode};
+use http::StatusCode;
+use http::header::{ACCEPT, CONTENT_SECURITY_POLICY, HOST};
 
 /// `GET /ui/...`.
 pub(crate) async fn view(call: &RequestContext, path: &str) -> Result<Reply, ApiError> {
-    // A page of an earlier release polls with this parameter, and reloads when it is redirected.
-    if let (Some(_), Ok(location)) = (call.query.get("after"), HeaderValue::from_str(&call.path)) {
-        let mut response = reply::empty(StatusCode::SEE_OTHER);
-        response.headers_mut().insert(LOCATION, location);
-        return Ok(response);
-    }
     let Page { html, is_found, needs_inline_styles } = render(call, &key(call, path)).await;
     let accept = call.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
     if !is_found && !accept.is_some_and(|accept| accept.contains("text/html")) {

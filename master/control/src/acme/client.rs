@@ -82,13 +82,7 @@ fn requested_delay(headers: &HeaderMap) -> Option<Duration> {
 
 /// Formats an error with its chain of causes, because only the root cause is informative.
 pub(super) fn describe(error: &reqwest::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = std::error::Error::source(error);
-    while let Some(next) = cause {
-        text = format!("{text}: {next}");
-        cause = next.source();
-    }
-    text
+    bramble_core::error_chain::chain(error)
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ impl Solver<'_> {
         let secret = secret.ok_or(DnsError::NoCredentials)?;
         let text =
             bramble_core::text::read(secret.expose()).or(Err(DnsError::CredentialsNotText))?;
-        Ok(text.trim().into())
+        Ok(bramble_core::stored_text::normalize_spaces(&text).trim().into())
     }
 
     /// Adds the record to those with the same name, and returns once the ACME server should see it.

@@ -3,6 +3,7 @@
 use super::certificate::{covers, time};
 use crate::dispatcher::{Origin, ServedCertificate};
 use bramble_core::model::{LABEL_CERTIFICATE, Time};
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_net::{certificate_pem, certified_key, validity};
 use bramble_protocol::ACME_ORDERS;
 use bramble_protocol::secret::Secret;
@@ -17,7 +18,7 @@ const DATE_MIN: Time = Time(1_735_689_600_000);
 pub(super) struct Problem {
     pub what: String,
     /// `None` if no action is needed.
-    pub remedy: Option<String>,
+    pub remedy: Option<Remedy>,
 }
 
 /// The status of ACME orders for a host.
@@ -28,7 +29,7 @@ pub(super) enum Orders {
     On { obstacle: Option<String>, by_dns: bool },
 }
 
-fn problem(what: String, remedy: String) -> Option<Problem> {
+fn problem(what: String, remedy: Remedy) -> Option<Problem> {
     Some(Problem { what, remedy: Some(remedy) })
 }
 
@@ -39,14 +40,17 @@ pub(super) fn find(
     orders: Orders,
     date: Time,
 ) -> Option<Problem> {
-    let replace_ca =
-        || format!("store a valid CA certificate and its key in the secret {HTTPS_CA_SECRET}");
+    let replace_ca = || {
+        let store = Operation::CreateSecret { secret: HTTPS_CA_SECRET.into(), file: None };
+        Remedy::run("store a valid CA certificate and its key", store)
+    };
+    let remove_certificate = || Operation::RemoveSecret { secret: acme_certificate_secret(host) };
     let pem = match &served.pem {
         Ok(pem) => pem,
         Err(error) => {
             let what =
                 format!("no certificate, because the cluster's CA cannot issue one: {error}");
-            return problem(what, format!("check the hostname, or {}", replace_ca()));
+            return problem(what, Remedy::edit("check the hostname").and(replace_ca()));
         }
     };
     if let Some(name) = served.secrets.first() {
@@ -66,20 +70,20 @@ pub(super) fn find(
             } else {
                 format!("that the ACME server reaches port 80 of {host}")
             };
-            let remedy = format!("check the acme settings, and {needs}. A rate limit ends by itself. To retry now after any other failure, run `bramble secret rm {ACME_ORDERS}`");
+            let retry = Operation::RemoveSecret { secret: ACME_ORDERS.into() };
+            let remedy = Remedy::outside(format!("check the acme settings, and {needs}"))
+                .and_run("a rate limit ends by itself. To retry now after any other failure", retry);
             problem(what, remedy)
         }),
         Orders::Off if served.origin == Origin::Acme => {
             let what =
                 "the ACME certificate is not renewed, because the leader has no acme setting";
-            let remedy = format!(
-                "run `bramble settings acme=URL`, or `bramble secret rm {}` to use the cluster's CA",
-                acme_certificate_secret(host)
-            );
+            let remedy = Remedy::run("set the ACME server's URL", Operation::choose("acme"))
+                .and_run("or use the cluster's CA", remove_certificate());
             problem(what.into(), remedy)
         }
         Orders::Off => served.secret_error.clone().and_then(|error| {
-            problem(error, format!("run `bramble secret rm {}`", acme_certificate_secret(host)))
+            problem(error, remove_certificate().into())
         }),
     };
     let of_ca = || {
@@ -108,12 +112,15 @@ fn of_secret(
     } else {
         let ignored = served.secrets.get(1)?;
         let what = format!("the host's apps name different certificates, so {ignored} is ignored");
-        return problem(what, format!("set the same {LABEL_CERTIFICATE} on all apps of this host"));
+        return problem(
+            what,
+            Remedy::edit(format!("set the same {LABEL_CERTIFICATE} on all apps of this host")),
+        );
     };
-    let remedy = format!(
-        "run `cat chain.pem key.pem | bramble secret create NAME` with a valid certificate, where \
-         NAME is the app's {LABEL_CERTIFICATE} label, or correct the label"
-    );
+    let store = Operation::CreateSecret { secret: name.into(), file: Some("FILE".into()) };
+    let remedy =
+        Remedy::run("store a valid certificate chain and its key from one PEM file", store)
+            .and(Remedy::edit(format!("or correct the app's {LABEL_CERTIFICATE} label")));
     problem(what, remedy)
 }
 
@@ -136,9 +143,10 @@ fn expiry(pem: &[u8], date: Time) -> Option<String> {
 pub(super) fn not_orderable(host: &str, by_dns: bool) -> Option<Problem> {
     if host.contains('*') && !by_dns {
         let what = "not ordered from the ACME server: a wildcard needs the DNS-01 challenge";
-        let remedy = format!(
-            "run `bramble settings acme-dns=PROVIDER`, or store a wildcard certificate in a secret and name it in the \
-             {LABEL_CERTIFICATE} label"
+        let remedy = Remedy::run("choose a DNS provider", Operation::choose("acme-dns")).and(
+            Remedy::edit(format!(
+                "or name a secret with a wildcard certificate in the {LABEL_CERTIFICATE} label"
+            )),
         );
         return problem(what.into(), remedy);
     }

@@ -36,8 +36,6 @@ pub enum FullBackupError {
     PauseTooLong(Duration),
     #[error("the repository is damaged: {0}")]
     Damaged(String),
-    #[error("update bramble on the masters and on {0} first")]
-    OldNode(String),
     #[error("no backup in the repository has {0}")]
     NoCopy(bramble_core::model::DataItem),
     #[error(transparent)]

@@ -7,8 +7,6 @@ use crate::streams::{AgentStream, StreamError};
 use bramble_core::model::{AgentId, TaskId};
 use bramble_net::{read_frame, write_frame};
 use bramble_protocol::message::{ExecInput, ExecOutput, StreamRequest};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 /// How much of the end of a command's error output is retained, in bytes.
 const ERROR_BYTES_MAX: usize = 16 * 1024;
@@ -20,13 +18,10 @@ const INPUT_BYTES: usize = 64 * 1024;
 /// The standard input of a command. The command is killed when both halves are dropped.
 pub struct Input {
     send: bramble_net::SendStream,
-    /// Set once the agent has sent a bulk frame, which shows that it can read them.
-    reads_bulk: Arc<AtomicBool>,
 }
 
 pub struct Output {
     receive: bramble_net::RecvStream,
-    reads_bulk: Arc<AtomicBool>,
     errors: Vec<u8>,
 }
 
@@ -46,18 +41,14 @@ pub async fn exec(
         bulk: true,
     };
     let AgentStream { send, receive } = leader.open(agent_id, request).await?;
-    let reads_bulk = Arc::<AtomicBool>::default();
-    let input = Input { send, reads_bulk: reads_bulk.clone() };
-    Ok((input, Output { receive, reads_bulk, errors: Vec::new() }))
+    Ok((Input { send }, Output { receive, errors: Vec::new() }))
 }
 
 impl Input {
     /// Returns false if the command has exited. Its output then has the reason.
     pub async fn write(&mut self, bytes: &[u8]) -> bool {
         for chunk in bytes.chunks(INPUT_BYTES) {
-            let is_bulk = self.reads_bulk.load(Ordering::Relaxed);
-            let frame = if is_bulk { ExecInput::Bulk } else { ExecInput::Stdin };
-            if write_frame(&mut self.send, &frame(chunk.to_vec())).await.is_err() {
+            if write_frame(&mut self.send, &ExecInput::Bulk(chunk.to_vec())).await.is_err() {
                 return false;
             }
         }
@@ -74,9 +65,6 @@ impl Output {
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, FullBackupError> {
         loop {
             match read_frame(&mut self.receive).await.ok().flatten() {
-                Some(ExecOutput::Bulk(bytes)) if bytes.is_empty() => {
-                    self.reads_bulk.store(true, Ordering::Relaxed);
-                }
                 Some(ExecOutput::Stdout(bytes) | ExecOutput::Bulk(bytes)) => {
                     return Ok(Some(bytes));
                 }

@@ -10,7 +10,6 @@ use crate::streams::AgentStream;
 use bramble_core::backup::{BackupPlan, CopySet, Hook, PauseTarget, PlannedItem};
 use bramble_core::command::{BackupChange, Command};
 use bramble_core::deploy::{Holdings, ImagePull};
-use bramble_core::level;
 use bramble_core::model::{AgentId, BackupOptions, DataItem, State, Time};
 use bramble_protocol::backup::{BackupContents, BackupItem, ItemFailure, ItemKind, RetainedItem};
 use bramble_protocol::message::{ImageSummary, StreamRequest};
@@ -56,8 +55,6 @@ pub struct FullBackup<'a, D> {
     pub leader: &'a Leader,
     pub activity: &'a ActivityGuard<'a>,
     pub destination: &'a mut D,
-    /// Clients of earlier versions would take a partial backup for a complete one.
-    pub allows_partial: bool,
     pub failures: Vec<ItemFailure>,
 }
 
@@ -107,16 +104,7 @@ impl<D: Destination> FullBackup<'_, D> {
             if let Err(error) = self.save_set(set).await {
                 let items: Vec<BackupItem> = set.items.iter().map(item_of).collect();
                 let names = items.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
-                let has_context =
-                    !self.allows_partial && matches!(error, FullBackupError::Context { .. });
-                self.fail(
-                    items,
-                    if has_context {
-                        error
-                    } else {
-                        error.context(format!("failed to back up {names}"))
-                    },
-                )?;
+                self.fail(items, error.context(format!("failed to back up {names}")))?;
             }
         }
         omitted.extend(plan.omitted.iter().cloned().chain(self.leader.omitted_subvolumes()));
@@ -136,7 +124,7 @@ impl<D: Destination> FullBackup<'_, D> {
         items: Vec<BackupItem>,
         error: FullBackupError,
     ) -> Result<(), FullBackupError> {
-        if !self.allows_partial || matches!(error.root_cause(), FullBackupError::ClientStalled) {
+        if matches!(error.root_cause(), FullBackupError::ClientStalled) {
             return Err(error);
         }
         self.failures.push(ItemFailure { items, message: error.to_string() });
@@ -306,10 +294,7 @@ async fn locate(
             Some((BackupItem { node: state.agent_name(&directory.agent_id), ..item }, directory))
         }));
     }
-    item.grants = match inspect_path(leader, agent_id, &item.name, false).await {
-        Err(FullBackupError::OldNode(_)) => Vec::new(),
-        status => status?.grants,
-    };
+    item.grants = inspect_path(leader, agent_id, &item.name, false).await?.grants;
     let source = DirectorySource::Host(item.name.clone());
     Ok(Some((item, Directory { agent_id: agent_id.clone(), source })))
 }
@@ -329,20 +314,10 @@ pub async fn record_saved(
     options: BackupOptions,
     items: &[BackupItem],
 ) -> Result<(), FullBackupError> {
-    if leader.store.read(|state| state.supports(level::NODE_LOSS)) {
-        let items = items
-            .iter()
-            .filter_map(|item| Some((item.data_item()?, item.grants.clone())))
-            .collect();
-        leader
-            .commit(Command::ChangeBackups(BackupChange::Saved {
-                started_at,
-                directory,
-                options,
-                items,
-            }))
-            .await?;
-    }
+    let items =
+        items.iter().filter_map(|item| Some((item.data_item()?, item.grants.clone()))).collect();
+    let saved = BackupChange::Saved { started_at, directory, options, items };
+    leader.commit(Command::ChangeBackups(saved)).await?;
     Ok(())
 }
 

@@ -4,7 +4,6 @@ use super::FullBackupError;
 use crate::leader::{Directory, DirectorySource, Leader};
 use bramble_core::backup::ItemError;
 use bramble_core::command::{BackupChange, Command};
-use bramble_core::level;
 use bramble_core::model::{AgentId, DataItem, HostDirectory, PathGrant};
 use bramble_protocol::backup::{PathStatus, PathStep};
 use bramble_protocol::message::StreamRequest;
@@ -26,9 +25,6 @@ pub async fn inspect_path(
     path: &str,
     was_bound: bool,
 ) -> Result<PathStatus, FullBackupError> {
-    if !leader.store.read(|state| state.agent_supports(agent_id, level::NODE_LOSS)) {
-        return Err(FullBackupError::OldNode(leader.agent_name(agent_id)));
-    }
     let request = StreamRequest::RestorePath {
         path: path.into(),
         grants: was_bound.then(Vec::new),

@@ -119,7 +119,10 @@ impl Engine {
         }
         let (proposer, batcher) =
             Proposer::new(&voter, config.node.clone(), leadership.subscribe());
+        let proposer = Arc::new(proposer);
         let supervisor = Supervisor {
+            proposer: proposer.clone(),
+            may_migrate: config.may_migrate,
             voter: voter.clone(),
             leadership,
             failure,
@@ -131,7 +134,7 @@ impl Engine {
         tasks.spawn(voter.clone().campaign());
         tasks.spawn(voter.clone().send_heartbeats());
         tasks.spawn(batcher.run());
-        let (proposer, supervising) = (Arc::new(proposer), tokio::spawn(supervisor.run()));
+        let supervising = tokio::spawn(supervisor.run());
         let is_only_member = is_sole_voter && membership.nodes().count() == 1;
         Ok((Self { voter, proposer, peers, stopping, tasks, supervising }, is_only_member))
     }

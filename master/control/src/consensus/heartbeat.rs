@@ -1,14 +1,13 @@
 //! The leader's heartbeats. They bypass openraft, whose only task waits for every sync.
 //!
 //! A heartbeat is an append request without entries, position or commit index. A follower responds
-//! from memory; a follower of version 0.2 passes it to openraft, with the same result. Heartbeats
+//! from memory. Heartbeats
 //! only delay elections and confirm reads, so they cannot affect the log.
 
 use super::engine::Voter;
 use super::network::{AppendReply, RaftReply, RaftRequest};
 use super::quorum;
 use super::types::{Metrics, RaftId, TypeConfig, Vote};
-use bramble_core::level;
 use bramble_core::model::NodeId;
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
@@ -138,13 +137,9 @@ impl Voter {
     /// Without them, no leader could be elected, and reads and leases would fail too.
     async fn wait_until_replaceable(&self) {
         let disk_works = |peer: NodeId| async move {
-            let request = if self.store.read(|state| state.supports(level::DISK_CHECKS)) {
-                RaftRequest::CheckDisk
-            } else {
-                RaftRequest::PreVote(None)
-            };
-            let reply = timeout(DISK_CHECK_TIMEOUT, self.peers.call(&peer, request)).await;
-            matches!(reply, Ok(Ok(RaftReply::DiskWorks | RaftReply::PreVote(_))))
+            let reply =
+                timeout(DISK_CHECK_TIMEOUT, self.peers.call(&peer, RaftRequest::CheckDisk)).await;
+            matches!(reply, Ok(Ok(RaftReply::DiskWorks)))
         };
         loop {
             self.disk.wait_until_writing_for(STUCK_AFTER - DISK_CHECK_TIMEOUT).await;

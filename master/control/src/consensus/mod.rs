@@ -113,6 +113,8 @@ pub struct ConsensusConfig {
     pub disk_reserve_bytes: u64,
     /// The clock from which a leader takes its time; see [`crate::clock`].
     pub wall: WallClock,
+    /// Whether a state from before the previous release may be migrated. That release could not read it afterward.
+    pub may_migrate: bool,
 }
 
 impl ConsensusConfig {
@@ -126,6 +128,7 @@ impl ConsensusConfig {
             snapshot_every: SNAPSHOT_EVERY,
             disk_reserve_bytes: DISK_RESERVE_BYTES,
             wall: WallClock::default(),
+            may_migrate: true,
         }
     }
 

@@ -30,9 +30,9 @@ pub enum RaftRequest {
     /// Readmits a master that lost its log. Carries the id of the entry that removed it; see
     /// [`super::rejoin`].
     Readmit(LogId),
-    /// Asks the master to write to its disk. Requires `level::DISK_CHECKS`.
+    /// Asks the master to write to its disk.
     CheckDisk,
-    /// Asks for the last applied entry. Requires `level::NODE_LOSS`.
+    /// Asks for the last applied entry.
     Position,
 }
 

@@ -19,7 +19,7 @@ use super::types::{Peer, RaftId, StoredMembership, Vote, log_id, raft_id};
 use super::watermark::Watermark;
 use bramble_core::command::{self, Command};
 use bramble_core::model::{AgentId, Node, NodeId, NodeRole, NodeTombstone, State, Time};
-use bramble_core::{level, state_machine};
+use bramble_core::state_machine;
 use bramble_storage::WatermarkFile;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{Membership, RaftLogReader};
@@ -217,9 +217,7 @@ async fn write_single_voter_snapshot(
 ) -> Result<Vec<(NodeId, String)>, ConsensusError> {
     let index = jump_index(state.applied_index, clock);
     let removed = remove_other_masters(&mut state, node, index);
-    if state.supports(level::KV) {
-        state.kv.skip_to(index);
-    }
+    state.kv.skip_to(index);
     let log_id = log_id(term, id, index);
     let peers = BTreeMap::from([(id, Peer { id: node.clone() })]);
     let membership = Membership::from(peers);

@@ -7,9 +7,7 @@ use super::engine::Voter;
 use super::network::{PeerError, PeerFuture, PeerLink, RaftReply, RaftRequest};
 use super::types::LogId;
 use super::watermark::{Uncompared, Witness};
-use bramble_core::level;
 use bramble_core::model::NodeId;
-use openraft::rt::WatchReceiver;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -121,21 +119,12 @@ impl ReversionGuard {
     pub async fn check_master(&self, peer: &NodeId) -> Result<(), PeerError> {
         let (witness, declined) =
             (Witness::Master(peer.clone()), || PeerError::Declined(peer.clone()));
-        let Some((voter, last_index)) = self.pending(&witness).await else { return Ok(()) };
-        // The feature level is known once the log has been replayed.
-        let (mut metrics, store) = (voter.raft.metrics(), voter.store.clone());
-        drop(voter);
-        let replayed = metrics
-            .wait_until(|metrics| metrics.last_applied.is_some_and(|id| id.index >= last_index));
-        replayed.await.map(drop).map_err(|_| declined())?;
-        let mut index = 0;
-        if store.read(|state| state.supports(level::NODE_LOSS)) {
-            let RaftReply::Applied(applied) = self.link.call(peer, RaftRequest::Position).await?
-            else {
-                return Err(declined());
-            };
-            index = applied;
+        if self.pending(&witness).await.is_none() {
+            return Ok(());
         }
+        let RaftReply::Applied(index) = self.link.call(peer, RaftRequest::Position).await? else {
+            return Err(declined());
+        };
         self.compare(witness, index).await.then_some(()).ok_or_else(declined)
     }
 }

@@ -1,24 +1,28 @@
 //! Supervises Raft: publishes leadership changes and failures, and triggers snapshots and log
 //! purges.
 //!
-//! This module also switches the cluster clock between this master's time and the leader's. It
-//! never changes the state.
+//! This module also switches the cluster clock between this master's time and the leader's. Its
+//! only change to the state is the migration of old data, before this master acts as the leader.
 
 use super::engine::Voter;
+use super::proposer::Proposer;
 use super::snapshot::Snapshots;
 use super::types::{LogId, Metrics, RaftId, TypeConfig, Vote};
-use bramble_core::command::DiskPriority;
-use bramble_core::level;
-use bramble_core::model::NodeId;
+use bramble_core::command::{Command, DiskPriority};
+use bramble_core::level::{PREVIOUS_LEVEL, PREVIOUS_RELEASE};
+use bramble_core::model::{NodeId, State};
 use openraft::ServerState;
 use openraft::errors::Fatal;
 use openraft::rt::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
 
 /// Number of appended bytes that triggers a snapshot, regardless of the number of entries.
 const LOG_BYTES_MAX: u64 = 16 * 1024 * 1024;
+const MIGRATION_RETRY: Duration = Duration::from_secs(1);
 
 /// The current leader as known to this master.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,6 +40,8 @@ pub(super) struct Supervisor {
     pub snapshots: Arc<Snapshots>,
     pub appended_bytes: Arc<AtomicU64>,
     pub snapshot_every: u64,
+    pub proposer: Arc<Proposer>,
+    pub may_migrate: bool,
 }
 
 /// State carried between iterations of the supervisor loop.
@@ -50,6 +56,11 @@ struct SupervisorState {
     purged: Option<u64>,
     /// The last term in which this master knew a leader.
     led_term: Option<u64>,
+    /// The term for which the clock has been set to this master's time.
+    clock_term: Option<u64>,
+    migration: Option<AbortOnDropHandle<()>>,
+    /// The level at the start or at the last snapshot request. `None` until the cluster has an agent.
+    saved_level: Option<u32>,
 }
 
 impl Supervisor {
@@ -67,10 +78,16 @@ impl Supervisor {
             }
             let (vote, suspended_vote) =
                 (*votes.borrow_and_update(), *suspended.borrow_and_update());
-            let leadership = loop_state.leadership(&current, vote, suspended_vote);
+            let mut leadership = loop_state.leadership(&current, vote, suspended_vote);
             // Set the clock first, because other modules may use its time as soon as they see that
             // this master is the leader.
-            self.set_clock(&leadership);
+            self.set_clock(&leadership, &mut loop_state);
+            if leadership.is_leader && self.must_migrate(leadership.term) {
+                leadership.is_leader = false;
+                loop_state.migration.get_or_insert_with(|| self.start_migration());
+            } else {
+                loop_state.migration = None;
+            }
             if leadership.leader.is_some()
                 && loop_state
                     .led_term
@@ -96,15 +113,43 @@ impl Supervisor {
         }
     }
 
-    fn set_clock(&self, latest: &Leadership) {
-        let previous = self.leadership.borrow().clone();
-        let store = &self.voter.store;
-        if latest.is_leader && !(previous.is_leader && previous.term == latest.term) {
-            let can_skip = store.read(|state| state.supports(level::CORRECTED_DATES));
-            store.clock().become_leader(can_skip);
-        } else if previous.is_leader && !latest.is_leader {
-            store.clock().step_down();
+    fn set_clock(&self, latest: &Leadership, loop_state: &mut SupervisorState) {
+        let term = latest.is_leader.then_some(latest.term);
+        if std::mem::replace(&mut loop_state.clock_term, term) == term {
+            return;
         }
+        match term {
+            Some(_) => self.voter.store.clock().become_leader(),
+            None => self.voter.store.clock().step_down(),
+        }
+    }
+
+    /// A master that already leads in this term has just bootstrapped the cluster, and raises the level itself.
+    fn must_migrate(&self, term: u64) -> bool {
+        let published = self.leadership.borrow().clone();
+        let is_leading = published.is_leader && published.term == term;
+        !is_leading && self.voter.store.read(State::needs_migration)
+    }
+
+    fn start_migration(&self) -> AbortOnDropHandle<()> {
+        let proposer = self.proposer.clone();
+        let failure = self.failure.clone();
+        let may_migrate = self.may_migrate;
+        AbortOnDropHandle::new(tokio::spawn(async move {
+            if !may_migrate {
+                failure.send_replace(Some(format!(
+                    "the cluster's data is from a release before {PREVIOUS_RELEASE}, and the old node image \
+                     could not read it after a migration. Update the node to {PREVIOUS_RELEASE} first"
+                )));
+                return;
+            }
+            tracing::info!(level = PREVIOUS_LEVEL, "migrating the data of an earlier release");
+            let raise = Command::RaiseLevel { level: PREVIOUS_LEVEL };
+            while let Err(error) = proposer.propose(raise.clone(), None).await {
+                tracing::warn!(%error, "failed to migrate the cluster's data, will retry");
+                tokio::time::sleep(MIGRATION_RETRY).await;
+            }
+        }))
     }
 
     fn publish(&self, latest: Leadership) {
@@ -137,10 +182,14 @@ impl Supervisor {
     }
 
     async fn compact(&self, metrics: &Metrics, loop_state: &mut SupervisorState) {
-        if self.snapshot_is_due(metrics, loop_state) {
+        let level =
+            self.voter.store.read(|state| (!state.agents.is_empty()).then_some(state.level));
+        loop_state.saved_level = loop_state.saved_level.or(level);
+        if self.snapshot_is_due(metrics, loop_state, level > loop_state.saved_level) {
             match self.voter.space.check(DiskPriority::Adds) {
                 Ok(()) => {
                     loop_state.snapshot_requested = metrics.last_applied;
+                    loop_state.saved_level = level;
                     loop_state.bytes_before = self.appended_bytes.load(Ordering::Relaxed);
                     // This only fails if raft has stopped, which the loop notices next.
                     let _ = self.voter.raft.trigger().snapshot().await;
@@ -161,7 +210,12 @@ impl Supervisor {
         }
     }
 
-    fn snapshot_is_due(&self, metrics: &Metrics, loop_state: &SupervisorState) -> bool {
+    fn snapshot_is_due(
+        &self,
+        metrics: &Metrics,
+        loop_state: &SupervisorState,
+        has_migrated: bool,
+    ) -> bool {
         let Some(applied) = metrics.last_applied else { return false };
         // A snapshot is in progress or has just been installed.
         if loop_state.snapshot_requested > metrics.snapshot || Some(applied) <= metrics.snapshot {
@@ -170,7 +224,7 @@ impl Supervisor {
         let next = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
         let entries = next(Some(applied)).saturating_sub(next(metrics.snapshot));
         let bytes = self.appended_bytes.load(Ordering::Relaxed) - loop_state.bytes_before;
-        entries >= self.snapshot_every || bytes >= LOG_BYTES_MAX
+        has_migrated || entries >= self.snapshot_every || bytes >= LOG_BYTES_MAX
     }
 }
 

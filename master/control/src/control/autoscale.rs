@@ -4,7 +4,6 @@
 use super::load::{load, measure};
 use super::{Control, metric};
 use bramble_core::command::Command;
-use bramble_core::level;
 use bramble_core::model::{AppId, DeploymentId, State, Time};
 use bramble_core::scaling::{
     Load, LoadHistory, Policy, ScaleDecision, has_manual_override, policy, was_autoscaled,
@@ -48,13 +47,12 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             });
             let (samples, metrics) = tokio::join!(measure(control), join_all(metrics));
             histories.retain(|app, _| policies.contains_key(app));
-            let (now, can_wake) = (control.store.now(), all_can_wake(control));
+            let now = control.store.now();
             let mut metric_errors = BTreeMap::new();
             for ((app, policy), metric) in policies.iter().zip(metrics) {
                 let history = histories.entry(app.clone()).or_default();
                 let mut load =
                     control.store.read(|state| load(state, now, app, &previous_samples, &samples));
-                load.busy |= !can_wake;
                 match metric {
                     Ok(value) => load.metric = value,
                     Err(why) => {
@@ -79,18 +77,8 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
 
 /// Returns the scaling policies of autoscaled apps.
 fn policies(state: &State) -> BTreeMap<AppId, Policy> {
-    if !state.supports(level::SCALING) {
-        return BTreeMap::new();
-    }
     let policy_of = |record: &bramble_core::model::AppRecord| policy(&record.app);
     state.apps.iter().filter_map(|(id, record)| Some((id.clone(), policy_of(record)?))).collect()
-}
-
-/// Returns whether every node can wake an app that was scaled to zero. This was introduced together
-/// with jobs; older gateways neither count nor hold connections.
-fn all_can_wake(control: &Control) -> bool {
-    control.store.read(|state| state.supports(level::JOBS))
-        && control.leader_state.offers.current().iter().all(|offer| offer.supports_jobs)
 }
 
 async fn evaluate(

@@ -6,8 +6,8 @@ use bramble_core::command::Command;
 use bramble_core::date::{
     CLOCK_TOLERANCE_MS, ClockReading, Confidence, DAY_MS, DateEstimate, EARLIEST_DATE,
 };
-use bramble_core::level;
 use bramble_core::model::Time;
+use bramble_core::remedy::Remedy;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -31,9 +31,7 @@ async fn follow_date(control: &Control) {
         let now = store.now();
         if estimate.date.since_ms(now) <= CLOCK_TOLERANCE_MS {
             last_current = Instant::now();
-        } else if (is_plausible(estimate, now) || last_current.elapsed() >= PROBATION)
-            && store.read(|state| state.supports(level::CORRECTED_DATES))
-        {
+        } else if is_plausible(estimate, now) || last_current.elapsed() >= PROBATION {
             match control.propose.propose(Command::SkipTime { to: estimate.date }).await {
                 Ok(_) => {
                     tracing::info!(from = now.to_timestamp(), "advanced cluster time to the date")
@@ -59,7 +57,7 @@ fn alerts(control: &Control, date: Time) -> Vec<Alert> {
     let alerts = readings.filter_map(|(id, clock)| {
         let what = problem(clock, date)?;
         let node = control.store.read(|state| AlertSubject::node(state, &id.agent()));
-        Some(node.alert(AlertKind::Clock, what, remedy))
+        Some(node.alert(AlertKind::Clock, what, Remedy::outside(remedy)))
     });
     alerts.collect()
 }

@@ -6,7 +6,6 @@ use crate::leader::Leader;
 use crate::random_ids::RandomIds;
 use bramble_core::command::Command;
 use bramble_core::deploy::conclude_updates;
-use bramble_core::level;
 use bramble_core::model::{App, AppId, AppRecord, GroupId, ImageUpdates, State, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -74,7 +73,7 @@ fn due_apps(state: &State, date: Time) -> Vec<Vec<AppId>> {
             next.is_none_or(|next| next.is_some_and(|next| next <= date))
         })
     };
-    let apps = state.apps.values().filter(|_| state.supports(level::DOCKER_LIFECYCLE));
+    let apps = state.apps.values();
     let mut due: BTreeMap<String, Vec<AppId>> = BTreeMap::new();
     for AppRecord { app, .. } in apps.filter(is_due) {
         let project = app.policy().project().and(GroupId::parent_of(app.id.as_str()));

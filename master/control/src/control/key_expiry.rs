@@ -9,7 +9,6 @@ use crate::propose::Propose;
 use crate::store::Store;
 use bramble_core::command::{Command, KvCommand};
 use bramble_core::kv::COUNT_INTERVAL_MS;
-use bramble_core::level;
 use bramble_core::model::Time;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -27,8 +26,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
 
 /// Records the remaining TTLs before this master gives up its leadership, if it has it.
 pub async fn count_ttls(store: &Store, propose: &dyn Propose) {
-    let has_ttls = store
-        .read(|state| state.supports(level::COUNTED_TTLS) && state.kv.next_deadline().is_some());
+    let has_ttls = store.read(|state| state.kv.next_deadline().is_some());
     let Some((then, at)) = store.keys.checked.lock().filter(|_| has_ttls) else { return };
     let until = then.plus_ms(at.elapsed().as_millis().try_into().unwrap_or(0));
     // Without it, the keys only live longer.
@@ -45,10 +43,10 @@ async fn expire_keys(control: &Control) {
     let (store, mut scanned) = (&control.store, Time(0));
     let mut backoff = Backoff::default();
     loop {
-        let (now, instant, next, counts) = store.read(|state| {
+        let (now, instant, next) = store.read(|state| {
             let next = state.kv.next_deadline();
             store.keys.set_deadline(next);
-            (store.now(), Instant::now(), next, state.supports(level::COUNTED_TTLS))
+            (store.now(), Instant::now(), next)
         });
         let is_continuous = store.keys.checked.lock().is_some_and(|(then, at)| {
             u128::from(now.since_ms(then).saturating_sub(JUMP_MS)) <= (instant - at).as_millis()
@@ -56,14 +54,8 @@ async fn expire_keys(control: &Control) {
         let scans = now.since_ms(scanned) >= COUNT_INTERVAL_MS;
         scanned = if scans { now } else { scanned };
         let command = match next {
-            Some(_) if !is_continuous => {
-                Some(if counts { KvCommand::ResumeTtls } else { KvCommand::RestartTtls })
-            }
-            Some(next) if next <= now && !counts => Some(KvCommand::Expire { until: now }),
-            Some(next)
-                if next <= now
-                    || counts && scans && store.read(|state| state.kv.needs_count(now)) =>
-            {
+            Some(_) if !is_continuous => Some(KvCommand::ResumeTtls),
+            Some(next) if next <= now || scans && store.read(|state| state.kv.needs_count(now)) => {
                 Some(KvCommand::Count { until: now })
             }
             _ => None,

@@ -25,7 +25,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             Instant::now()
         };
         let has_waited = since.elapsed() >= control.store.setting(UPDATE_GRACE);
-        if all_support && (has_waited || control.store.read(State::rotation_awaits_level)) {
+        if all_support && has_waited {
             match control.propose.propose(Command::RaiseLevel { level: LEVEL }).await {
                 Ok(_) => tracing::info!(level = LEVEL, "cluster feature level raised"),
                 Err(error) => {

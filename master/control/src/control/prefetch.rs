@@ -8,7 +8,7 @@ use crate::backoff::RETRY_DELAY;
 use crate::streams::{OpenStream, StreamError};
 use bramble_core::command::Command;
 use bramble_core::deploy::{self, ImagePull, NeededPrefetch};
-use bramble_core::level;
+use bramble_core::level::Gate;
 use bramble_core::model::{AgentId, AppId, AppRecord, ImageWait, InstanceId, State, TaskId, Time};
 use bramble_protocol::message::StreamRequest;
 use futures_util::future::try_join_all;
@@ -83,7 +83,7 @@ impl Prefetches {
             let (app_id, version) = (record.app.id.clone(), record.app.version);
             let record_wait = |wait| {
                 let (id, app_id) = (deployment.id.clone(), record.app.id.clone());
-                state.supports(level::IMAGE_WAITS).then_some(Command::AwaitImages {
+                state.supports(Gate::ImageWaits).then_some(Command::AwaitImages {
                     id,
                     app_id,
                     wait,

@@ -9,7 +9,6 @@
 use super::Dispatcher;
 use super::reachability::Reachability;
 use bramble_core::command::Command;
-use bramble_core::level;
 use bramble_core::model::{AgentId, NodeId};
 use bramble_protocol::heartbeat::Heartbeat;
 use bramble_protocol::settings::AGENT_TIMEOUT;
@@ -246,8 +245,7 @@ impl Dispatcher {
             .into_iter()
             .partition(|(id, _)| watched.get(id).is_some_and(is_back));
         for (agent_id, incarnation) in recovered {
-            let recordable = self.store.read(|state| state.supports(level::SETTINGS));
-            if recordable && self.incarnation(&agent_id) == Some(incarnation) {
+            if self.incarnation(&agent_id) == Some(incarnation) {
                 let command = Command::RecordDropout { agent_id: agent_id.clone() };
                 match self.propose.propose(command).await {
                     Ok(_) => tracing::info!(%agent_id, "agent returned from a network dropout"),

@@ -16,6 +16,7 @@ mod inbound;
 mod lease;
 mod liveness;
 mod reachability;
+mod refused;
 mod registration;
 mod restriction;
 mod services;
@@ -39,6 +40,7 @@ use crate::streams::{AgentStream, OpenStream, StreamError, StreamFuture};
 use crate::vault::Vault;
 use agent_link::AgentLink;
 use bramble_core::command::Command;
+use bramble_core::level::VersionMismatch;
 use bramble_core::model::{Agent, AgentId, NodeId, NodeRole};
 use bramble_core::services::AcmeChallenge;
 use bramble_net::{self as frame, CloseReason, Directory, FrameError, Link, Links};
@@ -83,8 +85,8 @@ pub enum DispatchError {
     NoHello,
     #[error("timed out waiting for the agent's hello")]
     HelloTimeout,
-    #[error("{0}")]
-    TooOld(String),
+    #[error("this node is refused, because {0}")]
+    Version(VersionMismatch),
     #[error("{}", CloseReason::Cloned.reason())]
     Cloned,
     #[error(
@@ -128,6 +130,7 @@ pub struct Dispatcher {
     /// `None` in tests.
     journal: Option<Arc<Journal>>,
     sessions: Mutex<BTreeMap<AgentId, Session>>,
+    refused: refused::RefusedAgents,
     /// Agents that closed their last session intentionally.
     left: Mutex<BTreeSet<AgentId>>,
     next_session: AtomicU64,
@@ -186,6 +189,7 @@ impl Dispatcher {
             node_id: None,
             journal: None,
             sessions,
+            refused: <_>::default(),
             left: Mutex::default(),
             next_session,
             ended: CancellationToken::new(),
@@ -377,7 +381,10 @@ impl Dispatcher {
         let opened = match session::open(self, &agent_id, &link, accepted).await {
             Ok(opened) => opened,
             Err(error) => {
-                tracing::warn!(%agent_id, %error, "agent rejected");
+                // A version mismatch is an alert, and was logged when it began.
+                if !matches!(error, DispatchError::Version(_)) {
+                    tracing::warn!(%agent_id, %error, "agent rejected");
+                }
                 close_with_error(&link, &error);
                 return;
             }
@@ -493,6 +500,13 @@ impl Dispatcher {
                 bramble_net::widen_agent_link(&session);
             }
             let opened = session.open_bi().await.map(bramble_net::quic_stream);
+            let streams = opened.map_err(|error| StreamError::no_response(&agent_id, &error))?;
+            return AgentStream::request(streams, &request, &agent_id).await;
+        }
+        if matches!(request, StreamRequest::Os(_) | StreamRequest::StageOs)
+            && let Some(connection) = self.refused.connection(&agent_id).await
+        {
+            let opened = connection.open_bi().await.map(bramble_net::quic_stream);
             let streams = opened.map_err(|error| StreamError::no_response(&agent_id, &error))?;
             return AgentStream::request(streams, &request, &agent_id).await;
         }

@@ -44,7 +44,7 @@ struct Hello {
 
 /// Reads and validates the agent's hello. Any existing session is left untouched until the agent is
 /// accepted.
-pub(super) async fn open<S, R: AsyncRead + Unpin>(
+pub(super) async fn open<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     dispatcher: &Dispatcher,
     agent_id: &AgentId,
     agent_link: &AgentLink,
@@ -67,18 +67,18 @@ pub(super) async fn open<S, R: AsyncRead + Unpin>(
     {
         return Err(DispatchError::Cloned);
     }
+    let Hello { agent, incarnation, .. } = &opened.hello;
+    if let Err(mismatch) = dispatcher.callers.check_level(&node_id, *incarnation, agent.level) {
+        dispatcher.refused.serve(agent_id, agent_link, opened.send).await;
+        return Err(DispatchError::Version(mismatch));
+    }
+    dispatcher.refused.forget(agent_id);
     if dispatcher.is_restricted(agent_id) {
         let seen_at = agent_link.connection().map(|connection| connection.remote_address().ip());
         let record = dispatcher.store.read(|state| {
             Restricted { state, id: agent_id }.record(opened.hello.agent.clone(), seen_at)
         });
         opened.hello.agent = record.ok_or(DispatchError::NotAdmitted(node_id))?;
-    }
-    let agent = &opened.hello.agent;
-    if let Some(reason) =
-        dispatcher.store.read(|state| state.refusal_of_level(&agent.name, agent.level))
-    {
-        return Err(DispatchError::TooOld(reason));
     }
     if let Some(other) = dispatcher.name_conflict(&opened.hello.agent) {
         return Err(DispatchError::NameTaken { name: opened.hello.agent.name, other });
@@ -126,7 +126,7 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     let (lease_tx, lease_rx) = mpsc::channel(LEASES_MAX);
     tokio::select! {
         () = lease::grant(dispatcher, agent_id, lease_rx, outbox.clone()) => Ok(()),
-        result = table_sender::run(dispatcher, agent_id, (gateway, proxy.as_ref()), table, outbox.clone()) => result,
+        result = table_sender::run(dispatcher, agent_id, proxy.as_ref(), table, outbox.clone()) => result,
         result = listen(dispatcher, (agent_id, proxy.as_ref()), receive, outbox, lease_tx) => result,
         result = updates.run(inbox, wake, &cancel) => result,
         closed = link.closed() => Err(closed),
@@ -157,16 +157,12 @@ async fn hello(
     receive: &mut (impl AsyncRead + Unpin),
 ) -> Result<Hello, DispatchError> {
     let message = frame::read_frame(receive).await?;
-    let Some(ToMaster::Hello { agent, incarnation, services, serves, table, generation, start }) =
+    let Some(ToMaster::Hello { agent, incarnation, serves, table, generation, start, .. }) =
         message
     else {
         return Err(DispatchError::NoHello);
     };
-    let gateway = match (services, serves) {
-        (_, true) => GatewayKind::Proxy,
-        (true, _) => GatewayKind::Dns,
-        _ => GatewayKind::None,
-    };
+    let gateway = if serves { GatewayKind::Proxy } else { GatewayKind::Dns };
     if agent.id != *agent_id {
         let node = NodeId::new(agent_id.as_str());
         return Err(DispatchError::WrongAgent { node, agent: agent.id });

@@ -5,7 +5,7 @@
 
 use super::gateways::Gateway;
 use super::services::NumberedTable;
-use super::updates::{GatewayKind, Outbound};
+use super::updates::Outbound;
 use super::{DispatchError, Dispatcher};
 use bramble_core::model::AgentId;
 use bramble_protocol::message::TableDigest;
@@ -36,13 +36,10 @@ pub(super) async fn trim_after_rounds(dispatcher: &Dispatcher) {
 pub(super) async fn run(
     dispatcher: &Dispatcher,
     agent_id: &AgentId,
-    (kind, proxy): (GatewayKind, Option<&Gateway<'_>>),
+    proxy: Option<&Gateway<'_>>,
     mut held: Option<TableDigest>,
     outbox: mpsc::Sender<Outbound>,
 ) -> Result<(), DispatchError> {
-    if kind == GatewayKind::None {
-        return std::future::pending().await;
-    }
     let (mut tables, mut sent) = (dispatcher.services.table.subscribe(), None::<NumberedTable>);
     let is_restricted = dispatcher.is_restricted(agent_id);
     tables.mark_changed();

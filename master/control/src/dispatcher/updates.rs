@@ -5,25 +5,19 @@ use super::certificates::CertificateSet;
 use super::changes::ClusterFacts;
 use super::volumes::SentVolumes;
 use super::{DispatchError, Dispatcher, gateways, holders};
-use crate::streams::OpenStream;
-use bramble_core::level;
 use bramble_core::model::NodeSettings;
 use bramble_core::model::{AgentId, NodeId, State, TaskId, VolumeId};
 use bramble_net::{FrameError, write_chunked};
-use bramble_protocol::message::{
-    CertificateUpdate, NodeObservation, RegistryAccess, StreamRequest, ToAgent,
-};
-use bramble_protocol::usage::UsageReport;
+use bramble_protocol::message::{CertificateUpdate, NodeObservation, RegistryAccess, ToAgent};
 use bytes::Bytes;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of volumes per removal request. The rest follow once these are removed.
 const VOLUMES_PER_REQUEST_MAX: usize = 1000;
 /// Delay before a failed certificate renewal is retried.
@@ -40,8 +34,6 @@ pub(super) enum Outbound {
 /// The capabilities of the gateway on an agent's node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GatewayKind {
-    /// An older version without a gateway.
-    None,
     /// Serves DNS.
     Dns,
     /// Serves DNS and routes connections.
@@ -137,14 +129,6 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
         write_chunked(&mut self.stream, message).await
     }
 
-    async fn responds(&mut self) -> bool {
-        let response = async {
-            let opened = self.dispatcher.open(self.agent_id, StreamRequest::Measure).await;
-            opened.ok()?.read_response::<UsageReport>().await.ok()
-        };
-        matches!(timeout(RESPONSE_TIMEOUT, response).await, Ok(Some(_)))
-    }
-
     /// Returns when to try again, if the agent's certificate could not be renewed.
     async fn send_facts(&mut self) -> Result<Option<Instant>, DispatchError> {
         let (dispatcher, agent_id) = (self.dispatcher, self.agent_id);
@@ -161,10 +145,7 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
             self.send(&members).await?;
         }
         let settings = dispatcher.store.read(|state| {
-            let agent = state
-                .agents
-                .get(agent_id)
-                .filter(|agent| agent.supports(level::DOCKER_LIFECYCLE))?;
+            let agent = state.agents.get(agent_id)?;
             Some(facts.settings.of_node(&agent.name))
         });
         if let Some(settings) = settings.filter(|_| settings != self.sent.settings) {
@@ -177,17 +158,8 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
         }
         match dispatcher.certify(agent_id) {
             Ok((certificate, ca)) => {
-                let confirm = dispatcher
-                    .store
-                    .read(|state| state.agent_supports(agent_id, level::KEY_ROTATION));
-                self.send(&ToAgent::Identity { certificate, ca: ca.clone(), confirm }).await?;
-                // An earlier version does not confirm, so a later response has to show that it is alive.
-                if !confirm {
-                    if !self.responds().await {
-                        return Ok(Some(Instant::now() + RENEWAL_RETRY));
-                    }
-                    dispatcher.confirm_ca(agent_id, ca.clone()).await?;
-                }
+                self.send(&ToAgent::Identity { certificate, ca: ca.clone(), confirm: true })
+                    .await?;
                 self.issuer = ca;
                 Ok(None)
             }
@@ -204,11 +176,7 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
         access: Option<&Arc<RegistryAccess>>,
     ) -> Result<(), FrameError> {
         let (dispatcher, agent_id) = (self.dispatcher, self.agent_id);
-        let is_supported =
-            dispatcher.store.read(|state| state.agent_supports(agent_id, level::REGISTRIES));
-        let Some(access) =
-            access.filter(|_| is_supported && access != self.sent.registries.as_ref())
-        else {
+        let Some(access) = access.filter(|_| access != self.sent.registries.as_ref()) else {
             return Ok(());
         };
         let permitted = if dispatcher.is_restricted(agent_id) {

@@ -1,6 +1,5 @@
 //! Builds an agent's volume assignments.
 
-use bramble_core::level;
 use bramble_core::model::{AgentId, Scope, State, VolumeAssignment, VolumeId, VolumeRevision};
 use bramble_protocol::message::{NodeObservation, ToAgent};
 use bramble_protocol::volume::{VolumeAssignments, VolumeChanges};
@@ -20,16 +19,15 @@ pub(super) struct VolumeUpdate {
     put: BTreeMap<VolumeId, VolumeAssignment>,
     remove: BTreeSet<VolumeId>,
     revision: VolumeRevision,
-    accepts_changes: bool,
     /// The nodes to which the agent sends data.
     pub receivers: Vec<AgentId>,
 }
 
 impl SentVolumes {
-    /// Returns `None` if the agent or the cluster does not support volume assignments.
+    /// Returns `None` for an agent without storage.
     pub fn next(&self, state: &State, agent_id: &AgentId) -> Option<VolumeUpdate> {
         let agent = state.agents.get(agent_id)?;
-        agent.storage.as_ref().filter(|_| state.supports(level::VOLUMES))?;
+        agent.storage.as_ref()?;
         let mut revision = self.revision.clone();
         let mut changed = state.volumes.take_changes(&mut revision);
         // These also depend on tasks and on the reachability of other nodes.
@@ -48,8 +46,7 @@ impl SentVolumes {
         let receivers: BTreeSet<&AgentId> =
             owned.flat_map(|(_, volume)| volume.holders().skip(1)).collect();
         let receivers = receivers.into_iter().cloned().collect();
-        let accepts_changes = agent.supports(level::VOLUME_RECORDS);
-        Some(VolumeUpdate { put, remove, revision, accepts_changes, receivers })
+        Some(VolumeUpdate { put, remove, revision, receivers })
     }
 
     /// Returns the assignments to put and to remove.
@@ -73,7 +70,7 @@ impl SentVolumes {
     /// Records an update as sent, and returns its message unless the agent is up to date. `peers` has
     /// the addresses of its receivers.
     pub fn send(&mut self, update: VolumeUpdate, peers: Vec<NodeObservation>) -> Option<ToAgent> {
-        let VolumeUpdate { put, remove, revision, accepts_changes, .. } = update;
+        let VolumeUpdate { put, remove, revision, .. } = update;
         self.revision = revision;
         let earlier_peers = self.peers.replace(peers.clone());
         if put.is_empty() && remove.is_empty() && earlier_peers == self.peers {
@@ -81,7 +78,7 @@ impl SentVolumes {
         }
         remove.iter().for_each(|id| _ = self.volumes.remove(id));
         self.volumes.extend(put.clone());
-        Some(if accepts_changes && earlier_peers.is_some() {
+        Some(if earlier_peers.is_some() {
             ToAgent::VolumeChanges(VolumeChanges { put, remove, peers })
         } else {
             ToAgent::Volumes(VolumeAssignments { volumes: self.volumes.clone(), peers })
@@ -94,7 +91,7 @@ mod tests {
     use super::*;
     use bramble_core::model::{Agent, Time, VolumeRecord};
 
-    fn state(agent_level: u32) -> State {
+    fn state() -> State {
         let agent = Agent {
             id: AgentId::new("n1"),
             name: "n1".into(),
@@ -106,11 +103,11 @@ mod tests {
             tunnel: None,
             registry_logins: Vec::new(),
             storage: Some(<_>::default()),
-            level: agent_level,
+            level: bramble_core::level::LEVEL,
         };
         State {
             agents: [(agent.id.clone(), agent)].into(),
-            level: level::VOLUMES.first_level(),
+            level: bramble_core::level::LEVEL,
             ..State::default()
         }
     }
@@ -133,25 +130,18 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_gets_all_assignments_first_and_then_only_changes_if_it_accepts_them() {
-        let current = ["all []", "put [a, b], remove {}", "None", "put [c], remove {a, b}"];
-        let earlier = ["all []", "all [a, b]", "None", "all [c]"];
-        for (level, expected) in [
-            (level::VOLUME_RECORDS.first_level(), current),
-            (level::VOLUMES.first_level(), earlier),
-        ] {
-            let (mut state, sent) = (state(level), &mut SentVolumes::default());
-            let mut messages = vec![message(sent, &state)];
-            place(&mut state, "a", "n1");
-            place(&mut state, "b", "n1");
-            messages.push(message(sent, &state));
-            place(&mut state, "c", "n2");
-            messages.push(message(sent, &state));
-            state.volumes.remove(&VolumeId::new("a"));
-            place(&mut state, "b", "n2");
-            place(&mut state, "c", "n1");
-            messages.push(message(sent, &state));
-            assert_eq!(messages, expected);
-        }
+    fn an_agent_gets_all_assignments_first_and_then_only_changes() {
+        let (mut state, sent) = (state(), &mut SentVolumes::default());
+        let mut messages = vec![message(sent, &state)];
+        place(&mut state, "a", "n1");
+        place(&mut state, "b", "n1");
+        messages.push(message(sent, &state));
+        place(&mut state, "c", "n2");
+        messages.push(message(sent, &state));
+        state.volumes.remove(&VolumeId::new("a"));
+        place(&mut state, "b", "n2");
+        place(&mut state, "c", "n1");
+        messages.push(message(sent, &state));
+        assert_eq!(messages, ["all []", "put [a, b], remove {}", "None", "put [c], remove {a, b}"]);
     }
 }

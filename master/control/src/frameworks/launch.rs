@@ -1,7 +1,6 @@
 //! Checks the tasks of an ACCEPT call against its offers, and builds their definitions.
 
 use bramble_core::command::{ExecutorLaunch, TaskLaunch};
-use bramble_core::level;
 use bramble_core::model::{
     App, BYTES_PER_MIB, ContainerKind, EnvValue, FRAMEWORK_TASKS_MAX, Framework, Ineligibility,
     Offer, Permission, PortDefinition, PortRange, Protocol, Resources, State, UnreachableStrategy,
@@ -62,8 +61,6 @@ pub(super) enum TaskError {
     NoEndpoint,
     #[error("ExecutorInfo is not compatible with the existing one with the same executor_id")]
     OtherExecutor,
-    #[error("'max_completion_time' is not supported until all masters are updated")]
-    NeedsUpdate,
     #[error(
         "Volume {volume} is on node {host}. Launch the task there, or use one volume name for each node"
     )]
@@ -134,12 +131,9 @@ impl Launcher {
         };
         problem.map_or(Ok(()), Err)?;
         let (mut needed, mut needed_ports) = (resources, ports.clone());
-        let (has_level, mut max_completion_ms) = (state.supports(level::FRAMEWORK_RESULTS), None);
+        let mut max_completion_ms = None;
         let (app, executor) = if !executor.has_content() {
             max_completion_ms = task::duration_ms(&info.get("max_completion_time"))?;
-            if max_completion_ms.is_some() && !has_level {
-                return Err(TaskError::NeedsUpdate);
-            }
             let app = self.definition(state, framework, info, (resources, &ports))?;
             (App { resource_limits: task::limits(info, &resources)?, ..app }, None)
         } else {
@@ -165,15 +159,11 @@ impl Launcher {
             let grace_ms = task::duration_ms(&executor.get("shutdown_grace_period"))?;
             let mut app =
                 self.as_executor(app, &launch.id, grace_ms.unwrap_or(EXECUTOR_GRACE_MS))?;
-            if has_level {
-                app.env.insert(OWN_ENDPOINT_VARIABLE.into(), EnvValue::Plain("own".into()));
-            }
+            app.env.insert(OWN_ENDPOINT_VARIABLE.into(), EnvValue::Plain("own".into()));
             (app, Some(launch))
         };
         let (name, labels) = (info.get("name").name()?, task::labels(info)?);
-        let discovery = task::discovery(info, &framework.info.name, &ports)?
-            .filter(|_| has_level)
-            .map(Arc::new);
+        let discovery = task::discovery(info, &framework.info.name, &ports)?.map(Arc::new);
         self.take(needed, &needed_ports)?;
         self.executors
             .extend(executor.as_ref().map(|executor| (executor.id.clone(), executor.info.clone())));

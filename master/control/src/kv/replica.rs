@@ -8,7 +8,6 @@ use crate::propose::{Propose, ProposeError};
 use crate::store::Store;
 use bramble_core::command::{Command, KeyError, KeyErrorKind, KeyWrite, KvCommand, Rejection};
 use bramble_core::event::Event;
-use bramble_core::level;
 use bramble_core::model::{AgentId, KeyChange, KeySpace, SpaceId};
 use bramble_net::{Link, consume_end, read_frame_within, write_frame};
 use bramble_protocol::kv::{KvData, KvQuery, KvRequest, KvResponse, KvResult};
@@ -151,12 +150,6 @@ impl Replica {
     }
 
     async fn write(&self, space: &SpaceId, write: &KeyWrite) -> Result<Arc<KeyChange>, KeyError> {
-        if self.store.read(|state| !state.supports(level::KV)) {
-            return Err(KeyErrorKind::Unavailable.because(
-                "keys cannot be written until all masters are updated and the rollback window \
-                 (update-grace) has passed",
-            ));
-        }
         self.admit(space, write)?;
         let command = Command::Kv(KvCommand::Write { space: space.clone(), write: write.clone() });
         match self

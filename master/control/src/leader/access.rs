@@ -107,9 +107,7 @@ impl Leader {
             DirectorySource::Staged { path, grants } => {
                 StreamRequest::RestorePath { path, grants, step: PathStep::Stage(request) }
             }
-            DirectorySource::Host(path) => {
-                StreamRequest::HostDirectory { path, request: Some(request) }
-            }
+            DirectorySource::Host(path) => StreamRequest::HostDirectory { path, request },
         };
         self.open(&directory.agent_id, request).await
     }

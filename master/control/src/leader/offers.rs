@@ -168,7 +168,7 @@ pub(crate) mod tests {
             own_ports: vec![],
             occupied_ports: vec![],
             denied: <_>::default(),
-            supports_jobs: true,
+            knows_jobs: true,
             kv: <_>::default(),
             api_port: None,
             tunnels: <_>::default(),

@@ -10,7 +10,9 @@ use crate::peers::{PeerReply, PeerRequest, Peers};
 use crate::propose::{Propose, ProposeError};
 use crate::store::Store;
 use bramble_core::command::Command;
+use bramble_core::level::check_window;
 use bramble_core::model::{Node, NodeId, NodeRole, RestrictionChange, State, Time};
+use bramble_core::remedy::Operation;
 use bramble_net::{Admit, AdmitFuture, Admitted, Candidate, Refusal};
 use bramble_protocol::timestamp;
 use std::collections::BTreeSet;
@@ -74,15 +76,15 @@ impl Admission {
                  node of the cluster, or `bramble token create` for a restricted agent";
             return Err(Refusal::Never(reason.into()));
         }
+        if let Err(mismatch) = check_window(level) {
+            return Err(Refusal::Never(format!("{} cannot join, because {mismatch}", node.name)));
+        }
         if node.role != NodeRole::Agent && level < self.store.read(|state| state.level) {
             return Err(Refusal::Never(format!(
                 "{} runs an older bramble than this cluster's masters and could not read \
                  their Raft log. Update it, or join it with `bramble agent`",
                 node.name
             )));
-        }
-        if let Some(reason) = self.store.read(|state| state.refusal_of_level(&node.name, level)) {
-            return Err(Refusal::Never(reason));
         }
         let note = match self.name_conflict(&node) {
             None => None,
@@ -187,9 +189,6 @@ fn check_restriction(
         () if node.role != NodeRole::Agent => {
             "an agent token cannot admit a master. Start the node with `bramble agent`"
         }
-        () if !state.all_nodes_support(bramble_core::level::RESTRICTED_AGENTS) => {
-            "a restricted agent needs bramble 0.4.0 on all nodes"
-        }
         () if names.any(|(id, name)| id != node.id.as_str() && *name == node.name) => {
             "another node has this name. Choose another --name, or remove that node and then create a new token"
         }
@@ -213,7 +212,8 @@ impl NameConflict {
         };
         format!(
             "a node named {name} already exists ({id}{since}). If this is the same host \
-             after a reinstall, remove the old node with `bramble node rm {id}`"
+             after a reinstall, remove the old node with `{}`",
+            Operation::remove_node(id)
         )
     }
 }

@@ -10,7 +10,7 @@ use crate::propose::{Propose, ProposeError};
 use crate::store::Store;
 use crate::vault::{Vault, VaultError};
 use bramble_core::command::Command;
-use bramble_core::model::{NodeId, SealedToken, State};
+use bramble_core::model::{NodeId, SealedToken};
 use bramble_net::{CaError, ClusterCa, JoinToken, TokenError};
 use bramble_protocol::secret::Secret;
 use std::sync::Arc;
@@ -133,9 +133,7 @@ impl Authority {
         });
         let result = match &self.bootstrap_keys {
             Some(bootstrap) if !is_stored => self.store_bootstrap_keys(bootstrap).await,
-            _ if rotation_due && !self.store.read(State::rotation_awaits_level) => {
-                self.rotate_keys().await
-            }
+            _ if rotation_due => self.rotate_keys().await,
             _ => return true,
         };
         if let Err(error) = &result {

@@ -80,6 +80,10 @@ impl PeerServer {
                     // The peer disconnected.
                     Ok(None) | Err(_) => return,
                 };
+                if let Some(mismatch) = server.callers.mismatch_of(&peer, incarnation) {
+                    let reason = format!("this node is refused, because {mismatch}");
+                    return connection.close(1u32.into(), reason.as_bytes());
+                }
                 if !server.callers.accept_incarnation(&peer, incarnation, &connection).await {
                     CloseReason::Cloned.close(&connection);
                     return;

@@ -3,7 +3,6 @@
 
 use crate::membership::authority::{AUTHORITY, Authority, ClusterKeysError, JOIN_TOKEN};
 use bramble_core::command::Command;
-use bramble_core::level;
 use bramble_core::model::{DataKey, NewKeys, NodeId, NodeRole, PREVIOUS_CAS_MAX, RetiredCa, State};
 use bramble_net::{ClusterCa, JoinToken};
 use bramble_protocol::secret::Secret;
@@ -52,9 +51,7 @@ impl Authority {
         });
         let replaces = current_key_id.ok_or(ClusterKeysError::NotYet)?;
         let mut retired = self.retired_cas()?;
-        if self.store.read(|state| state.supports(level::KEY_ROTATION)) {
-            retired.push(self.ca()?);
-        }
+        retired.push(self.ca()?);
         let retained = &retired[retired.len().saturating_sub(PREVIOUS_CAS_MAX as usize)..];
         let retire = |ca: &ClusterCa| {
             new_key

@@ -63,7 +63,7 @@ impl Notice<'_> {
         (request.header("Content-Type", "application/json").body(body.to_string()), count)
     }
 
-    fn for_alertmanager(&self, AlertView { kind, subject, what, remedy }: &AlertView) -> Value {
+    fn for_alertmanager(&self, AlertView { kind, subject, what, remedy, .. }: &AlertView) -> Value {
         let mut alert = json!({
             "labels": {"alertname": kind, "subject": subject, "cluster": self.cluster},
             "annotations": {"summary": format!("{subject}: {what}"), "description": remedy},

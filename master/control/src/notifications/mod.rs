@@ -14,6 +14,7 @@ use crate::store::Store;
 use crate::vault::Vault;
 use bramble_core::alerts::{Alert, AlertKind, AlertSubject};
 use bramble_core::model::AppId;
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_protocol::native::AlertView;
 use bramble_protocol::settings::{HEARTBEAT_URL, Setting, WEBHOOK, WEBHOOK_FORMAT, WebhookFormat};
 use format::Notice;
@@ -25,10 +26,8 @@ use tokio::time::{Instant, sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
-const WEBHOOK_REMEDY: &str =
-    "check the settings webhook and webhook-format, and run `bramble notification test`";
-const HEARTBEAT_REMEDY: &str =
-    "check the setting heartbeat-url, and run `bramble notification test`";
+const WEBHOOK_REMEDY: &str = "check the settings webhook and webhook-format, and test them";
+const HEARTBEAT_REMEDY: &str = "check the setting heartbeat-url, and test it";
 
 #[derive(Debug, Error)]
 pub enum NotificationError {
@@ -111,11 +110,14 @@ impl Notifier {
         let mut tested = Vec::new();
         let heartbeat = self.send_heartbeat().await;
         if let Some(webhook) = self.webhook() {
-            let [kind, subject, what, remedy] =
-                ["test", "cluster", "this is a test notification", "no action is needed"]
-                    .map(String::from);
-            let (_, result) =
-                self.post(&webhook, &[AlertView { kind, subject, what, remedy }], false).await;
+            let what = "this is a test notification".into();
+            let test = AlertView::new(
+                "test",
+                "cluster".into(),
+                what,
+                Remedy::outside("no action is needed"),
+            );
+            let (_, result) = self.post(&webhook, &[test], false).await;
             result.map_err(NotificationError::Webhook)?;
             tested.push(WEBHOOK.name);
         }
@@ -169,9 +171,10 @@ impl Notifier {
         &self,
         kind: AlertKind,
         what: &str,
-        remedy: &str,
+        purpose: &str,
         result: &Result<(), DeliveryError>,
     ) {
+        let remedy = Remedy::run(purpose, Operation::TestNotification);
         let alert = result
             .as_ref()
             .err()

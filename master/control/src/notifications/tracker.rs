@@ -3,6 +3,7 @@
 use crate::journal::Journal;
 use bramble_core::alerts::{Alert, AlertKind, AlertSubject, WebhookDelay};
 use bramble_core::model::AppId;
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_protocol::journal::{Activity, AlertKey, Record, StartCause};
 use bramble_protocol::native::AlertView;
 use bramble_storage::Timer;
@@ -96,12 +97,7 @@ impl AlertTracker {
                     activity: Activity::AlertEnded { key: key.clone() },
                     ..record
                 });
-                changes.ended.push(AlertView {
-                    kind: key.kind,
-                    subject: key.subject,
-                    what,
-                    remedy: String::new(),
-                });
+                changes.ended.push(AlertView::new(&key.kind, key.subject, what, Remedy::default()));
             }
         }
         changes
@@ -116,7 +112,7 @@ fn notice(record: Record) -> Option<AlertView> {
                 StartCause::PowerLoss => "node has booted after a power cut or a system crash",
                 _ => "bramble has restarted after an unexpected exit",
             };
-            (UNCLEAN_START, node.clone(), what.into(), format!("bramble events --node {node}"))
+            (UNCLEAN_START, node.clone(), what.into(), Operation::Events { node }.into())
         }
         Activity::VolumeFailedOver { volume } => (
             "volume-failed-over",
@@ -124,12 +120,13 @@ fn notice(record: Record) -> Option<AlertView> {
             format!(
                 "it has failed over to {node}. Writes since the last replication may be missing"
             ),
-            "check its apps. If the previous owner returns, its data becomes a `diverged` snapshot"
-                .into(),
+            Remedy::outside(
+                "check its apps. If the previous owner returns, its data becomes a `diverged` snapshot",
+            ),
         ),
         _ => return None,
     };
-    Some(AlertView { kind: kind.into(), subject, what, remedy })
+    Some(AlertView::new(kind, subject, what, remedy))
 }
 
 fn raise(journal: &Journal, alert: &Alert, scope_of: impl Fn(&str) -> Option<AppId>) -> Record {
@@ -169,7 +166,8 @@ fn an_alert_begins_after_its_delay_and_ends_once_also_under_a_new_leader() {
     ] {
         let node =
             AlertSubject::Node { id: bramble_core::model::AgentId::new("a"), name: "pi".into() };
-        let active = kinds.iter().map(|kind| node.alert(*kind, seconds.to_string(), ""));
+        let active =
+            kinds.iter().map(|kind| node.alert(*kind, seconds.to_string(), Remedy::default()));
         let changes = trackers[leader].update(
             &journal,
             active.collect(),
@@ -198,8 +196,8 @@ fn the_alert_of_a_volume_is_among_the_events_of_its_group() {
     use bramble_protocol::journal::JournalFilter;
     let (_directory, journal) = empty_journal();
     let kind = AlertKind::VolumeDegraded;
-    let alerts =
-        ["shop_db", "wiki_db"].map(|name| AlertSubject::Volume(name.into()).alert(kind, "", ""));
+    let alerts = ["shop_db", "wiki_db"]
+        .map(|name| AlertSubject::Volume(name.into()).alert(kind, "", Remedy::default()));
     let scope_of = |name: &str| Some(AppId::new(format!("/{}", name.strip_suffix("_db")?)));
     let (mut tracker, start) = (AlertTracker::default(), Instant::now());
     for now in [start, start + delay(kind)] {

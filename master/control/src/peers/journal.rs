@@ -3,8 +3,6 @@
 use super::{PeerReply, PeerRequest, Peers};
 use crate::consensus::Leadership;
 use crate::journal::{Journal, JournalDelta, SYNC_INTERVAL};
-use crate::peer_contacts::PeerContacts;
-use bramble_core::level;
 use bramble_core::model::NodeId;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -48,11 +46,6 @@ impl Peers {
         leader: &NodeId,
         previous: JournalDelta,
     ) -> Option<JournalDelta> {
-        if !level::JOURNAL.is_in(self.level(leader)) {
-            // The response shows whether the leader has been upgraded.
-            self.request(leader, &PeerRequest::Greet { observations: Vec::new() }).await.ok()?;
-            return None;
-        }
         let own = journal.clone();
         let delta = tokio::task::spawn_blocking(move || own.delta_after(&previous)).await.ok()?;
         let PeerReply::Journal(received) =

@@ -40,7 +40,6 @@ pub enum PeerRequest {
     RotateToken,
     /// Requests a new certificate for a member whose certificate is from an earlier CA.
     Certify,
-    /// Sent to a leader that supports `level::JOURNAL`.
     Journal(JournalDelta),
 }
 

@@ -92,6 +92,9 @@ impl Peers {
                     self.links.endpoint().set_dismissal(Some(*rejection));
                 }
             })?;
+        self.callers.check_level(node, incarnation, level).map_err(|mismatch| {
+            LinkError::Unreachable { node: node.clone(), reason: mismatch.to_string() }
+        })?;
         let link = self.links.get_or_connect(node, Alpn::Raft).await?;
         if !self.callers.accept_incarnation(node, incarnation, &link).await {
             let rejection = CloseReason::Cloned;

@@ -10,7 +10,7 @@ use maud::html;
 
 pub fn certificates(t: Language, all: &[HostCertificate]) -> String {
     let mut table = Table::new(&[t.host_name(), t.certificate_source(), t.expires(), t.status()]);
-    for HostCertificate { host, origin, secret, valid_until, problem, remedy } in all {
+    for HostCertificate { host, origin, secret, valid_until, problem, remedy, .. } in all {
         let status = if remedy.is_some() {
             badge(Tone::Warn, t.certificate_faulty())
         } else {

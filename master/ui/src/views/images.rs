@@ -3,7 +3,6 @@
 use crate::components::{Action, Header, Table, empty, icon, menu, part, section};
 use crate::context::{Context, Request, View};
 use crate::format;
-use bramble_core::level;
 use bramble_core::model::Role;
 use bramble_protocol::native::{ImageView, PullPolicy};
 use bramble_protocol::operations as op;
@@ -79,7 +78,7 @@ fn updates(context: &Context<'_>) -> Markup {
             ],
         );
     }
-    html! { @if !tags.is_empty() && state.supports(level::DOCKER_LIFECYCLE) {
+    html! { @if !tags.is_empty()  {
         (section(t.image_updates(), check.button(), html! {
             @if table.is_empty() { p.muted { (t.no_image_updates()) } } @else { (table.finish(t)) }
         }))

@@ -81,7 +81,7 @@ impl SimulatedAgent {
             tunnel: None,
             registry_logins: Vec::new(),
             storage: None,
-            level: 0,
+            level: bramble_core::level::LEVEL,
         };
         let (running, unacknowledged, is_connected, is_synced, table) = <_>::default();
         Self {
@@ -194,7 +194,7 @@ impl SimulatedAgent {
             own_ports: Vec::new(),
             occupied_ports: Vec::new(),
             denied: <_>::default(),
-            supports_jobs: true,
+            knows_jobs: true,
             kv: <_>::default(),
             api_port: None,
             tunnels: <_>::default(),

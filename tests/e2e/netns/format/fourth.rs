@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// The cluster records absolute paths, so the archive's directory `host` is always mounted here.
-const HOST: &str = "/var/opt";
+pub const HOST: &str = "/var/opt";
 /// Each project is named after its mode.
 const PATH_MODES: [&str; 2] = ["bind", "copy"];
 const PROJECT: &str = "
@@ -110,7 +110,7 @@ pub fn back_up(cluster: &Cluster, passphrase: &Path, image: &str) {
     run(
         node,
         &format!(
-            "backups schedule {repository} --live --keep-daily 3 --cron R/2099-01-01T00:00:00Z/P1D"
+            "backup schedule {repository} --live --keep-daily 3 --cron R/2099-01-01T00:00:00Z/P1D"
         ),
         passphrase,
     );

@@ -70,8 +70,8 @@ pub fn check_definitions(cluster: &Cluster) {
     let node = cluster.lab.node(0);
     let network = node.get("/v1/bramble/networks/back");
     assert_eq!(json!([network["internal"], network["labels"]]), json!([true, {"tier": "db"}]));
-    assert_eq!(node.succeeds(&words("kv --network back get /leader/name")), "first");
-    assert_eq!(node.succeeds(&words("kv --group shop get /open")), "yes");
+    assert_eq!(node.succeeds(&words("kv --network back get /leader/name")), "first\n");
+    assert_eq!(node.succeeds(&words("kv --group shop get /open")), "yes\n");
     assert_eq!(node.get("/v2/apps/blog/web")["app"]["networks"][0]["name"], "blog_default");
     assert_eq!(node.volume("blog_data")["name"], "blog_data");
     assert_eq!(node.volume("ledger")["replication"]["copies"], 2);
@@ -100,4 +100,24 @@ pub fn check_tasks(cluster: &Cluster, files: &Path) {
     node.succeeds(&["volume", "move", "ledger", replica.as_str().unwrap()]);
     assert_eq!(node.volume("ledger")["host"], replica);
     assert_eq!(node.shell("ledger", "cat data/entries"), "before\nafter\n");
+}
+
+/// The project gets Docker's lifecycle from `compose up`, and keeps its data.
+pub fn check_first_up(cluster: &Cluster, files: &Path) {
+    if !cfg!(target_arch = "x86_64") {
+        return;
+    }
+    let node = cluster.lab.node(0);
+    super::wait_for_level(node);
+    node.shell("blog/db", "echo written > /www/file");
+    node.succeeds(&[
+        "compose",
+        "-f",
+        files.join(COMPOSE_FILE).to_str().unwrap(),
+        "up",
+        "-d",
+        "--wait",
+    ]);
+    assert_eq!(node.get("/v2/apps/blog/db")["app"]["labels"]["BRAMBLE_LIFECYCLE"], "docker");
+    assert_eq!(node.shell("blog/db", "cat /www/file"), "written\n");
 }

@@ -105,6 +105,7 @@ fn docker_clients_and_traefik_see_the_whole_cluster() {
     };
     let was_on_agent = node_of_web();
     cluster.lab.node(0).succeeds(&[
+        "node",
         "drain",
         if was_on_agent { "agent1" } else { "master1" },
         "--wait",

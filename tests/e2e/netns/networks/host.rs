@@ -165,7 +165,7 @@ fn doctor_finds_a_firewall_by_the_traffic_that_it_drops() {
             .filter(|report| report.contains("seen in traffic; probably chain through in inet lan"))
     });
     let command = report
-        .split("Run on that node: ")
+        .split("run on that node: ")
         .nth(1)
         .and_then(|rest| rest.lines().next())
         .expect("a command");

@@ -62,7 +62,7 @@ fn networks_span_nat_are_isolated_and_encrypted_and_survive_partitions() {
     // A removed node keeps its tasks and keys if it never hears of its removal.
     cluster.lab.kill(3);
     assert!(red[&3].reaches(&red[&1]));
-    cluster.lab.node(0).succeeds(&["rm-node", "agent3", "--yes"]);
+    cluster.lab.node(0).succeeds(&["node", "rm", "agent3", "--yes"]);
     cluster.wait_for("the end of its access", || (!red[&3].reaches(&red[&1])).then_some(()));
     throughout(OBSERVATION_PERIOD, "it stays out", || !red[&3].reaches(&red[&2]));
 

@@ -68,7 +68,7 @@ impl Operations {
                 text(&passphrase)
             )),
             _ => lines.push(format!(
-                "backup {} --passphrase-file {}",
+                "backup create {} --passphrase-file {}",
                 text(&backup),
                 text(&passphrase)
             )),

@@ -61,7 +61,7 @@ fn zone(node: &Node) -> String {
 
 fn put_credentials(node: &Node, value: &str) {
     assert!(
-        node.bramble_with_input(&["secret", "put", "acme-dns", "-"], value.as_bytes())
+        node.bramble_with_input(&["secret", "create", "acme-dns", "-"], value.as_bytes())
             .status
             .success()
     );

@@ -100,7 +100,7 @@ fn a_secret_of_the_app_is_its_login() {
     put(&node, "registry/login", login(credentials).as_bytes());
     says(&node, "keeper", "secret");
     push(&node, &speaker("newer"), &image, &["--dest-creds", &format!("berry:{PASSWORD}")]);
-    assert!(node.succeeds(&["outdated"]).contains("/keeper"));
+    assert!(node.succeeds(&["app", "outdated"]).contains("/keeper"));
     assert!(!failure.contains(PASSWORD) && !node.log().contains(PASSWORD));
     assert_no_secret_on_disk(&node);
 }

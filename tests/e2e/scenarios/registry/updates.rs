@@ -26,18 +26,18 @@ fn a_failing_update_is_rolled_back_unless_it_may_have_migrated_data() {
     );
     deploy(&node, &project(&node, &[("compose.yaml", &file)]), &["--wait"]);
     push(&node, &speaker("two"), &image, &[]);
-    assert!(node.succeeds(&["outdated"]).contains("/shop/web"));
+    assert!(node.succeeds(&["app", "outdated"]).contains("/shop/web"));
     // A restart keeps the digest. It also waits until the version counts as working.
     for app in ["shop/web", "shop/db"] {
         node.succeeds(&["restart", app, "--wait"]);
         says(&node, app, "one");
     }
     node.succeeds(&["node", "drain", "node-1"]);
-    assert!(node.fails(&["update", "shop"]).contains("node-1 is drained"));
+    assert!(node.fails(&["app", "update", "shop"]).contains("node-1 is drained"));
     node.succeeds(&["node", "undrain", "node-1"]);
-    node.succeeds(&["update", "shop/web"]);
+    node.succeeds(&["app", "update", "shop/web"]);
     says(&node, "shop/web", "two");
-    node.succeeds(&["rollback", "shop/web", "--wait"]);
+    node.succeeds(&["app", "rollback", "shop/web", "--wait"]);
     says(&node, "shop/web", "one");
     // The rollback holds, although the tag has the newer image.
     succeed(compose(&node, &project(&node, &[]), &["up", "-d", "--wait", "web"]));
@@ -49,10 +49,10 @@ fn a_failing_update_is_rolled_back_unless_it_may_have_migrated_data() {
         &image,
         &[],
     );
-    let error = node.fails(&["update", "shop/web"]);
+    let error = node.fails(&["app", "update", "shop/web"]);
     assert!(error.contains("was rolled back"), "{error}");
     says(&node, "shop/web", "one");
-    let error = node.fails(&["update", "shop/db"]);
+    let error = node.fails(&["app", "update", "shop/db"]);
     eventually("the alert", || {
         node.doctor().1.contains("bramble volume rollback shop_db").then_some(())
     });
@@ -134,8 +134,8 @@ fn the_role_deploy_pulls_updates_and_rolls_back() {
     let file = project(&node, &[("compose.yaml", &file)]).join("compose.yaml");
     for (words, message) in [
         (&["ps"][..], "one"),
-        (&["update", "shop"], "two"),
-        (&["rollback", "shop/web", "--wait"], "one"),
+        (&["app", "update", "shop"], "two"),
+        (&["app", "rollback", "shop/web", "--wait"], "one"),
         (&["deploy", file.to_str().unwrap(), "--wait"], "three"),
     ] {
         let mut command = node.command(words);
@@ -161,9 +161,9 @@ fn only_an_update_moves_an_app_to_the_new_image_of_its_tag() {
     let check = format!(r#"{{"images": ["{image}"], "policy": "check"}}"#);
     node.api("POST", "/v1/bramble/pulls", Some(&check)).expect(200);
     edit("after a check");
-    node.succeeds(&["update", "shop/web"]);
+    node.succeeds(&["app", "update", "shop/web"]);
     says(&node, "shop/web", "two");
     assert!(node.succeeds(&["app", "history", "shop/web"]).contains(&format!("{image}: sha256:")));
-    node.succeeds(&["rollback", "shop/web", "--wait"]);
+    node.succeeds(&["app", "rollback", "shop/web", "--wait"]);
     edit("after a rollback");
 }

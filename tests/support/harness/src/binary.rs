@@ -29,29 +29,11 @@ pub fn repository_path(path: &str) -> PathBuf {
     top.expect("this crate is in tests/support").join(path)
 }
 
-/// An earlier release that tests upgrade from.
-#[derive(Clone, Copy, Debug)]
-pub enum Release {
-    /// The latest release before this one.
-    Previous,
-    /// The last release without Docker's lifecycle and the executors' own endpoints (format 3).
-    BeforeLifecycle,
-    /// The last release without networks and named volumes (format 2).
-    BeforeNetworks,
-}
-
-impl Release {
-    /// Returns the binary that `cross/previous.sh` built, or skips the test if there is none.
-    pub fn binary(self) -> PathBuf {
-        let name = match self {
-            Self::Previous => "previous",
-            Self::BeforeLifecycle => "before-lifecycle",
-            Self::BeforeNetworks => "before-networks",
-        };
-        let path = target_dir().join("releases").join(name);
-        if !path.exists() {
-            skip(format_args!("needs the release that `cross/previous.sh {name}` builds"));
-        }
-        path
+/// Returns the binary that `cross/previous.sh` built, or skips the test if there is none.
+pub fn previous_release() -> PathBuf {
+    let path = target_dir().join("releases/previous");
+    if !path.exists() {
+        skip("needs the release that `cross/previous.sh` builds");
     }
+    path
 }

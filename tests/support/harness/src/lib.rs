@@ -24,7 +24,7 @@ mod stalling_registry;
 mod volumes;
 mod wire;
 
-pub use binary::{Release, bramble, repository_path};
+pub use binary::{bramble, previous_release, repository_path};
 pub use bramble_skip::{require_programs, require_root, skip};
 pub use bramble_test_macros::e2e;
 pub use image::{BusyboxImage, host_architecture, sha256};

@@ -14,8 +14,6 @@ pub(super) struct Session {
     cookie_name: String,
     /// The task that the route's own cookie names.
     pinned: Option<u64>,
-    /// The task that marathon-lb's cookie names, which older gateways set for every route.
-    fallback: Option<u64>,
 }
 
 impl Session {
@@ -35,12 +33,12 @@ impl Session {
             None => COOKIE_NAME.to_string(),
         };
         let task = |name: &str| taken.iter().find(|(other, _)| other == name).map(|(_, id)| *id);
-        Some(Session { pinned: task(&cookie_name), fallback: task(COOKIE_NAME), cookie_name })
+        Some(Session { pinned: task(&cookie_name), cookie_name })
     }
 
     /// Returns the task that the client used before.
     pub fn task(&self) -> Option<u64> {
-        self.pinned.or(self.fallback)
+        self.pinned
     }
 
     /// Adds a cookie for `task` to a response, unless the client already has it.
@@ -121,8 +119,5 @@ mod tests {
             assert_eq!((session.task(), new_cookie(&session, task)), (Some(task), None), "{app}");
             assert!(headers.is_empty());
         }
-        // A session that an older gateway started continues under the new name.
-        let (session, _) = take("/api", &["/api"], &["mesosphere_server_id=2"]);
-        assert_eq!((session.task(), new_cookie(&session, 2)), (Some(2), Some(jar[1].clone())));
     }
 }

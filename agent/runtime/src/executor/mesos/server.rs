@@ -233,7 +233,7 @@ impl Server {
             {
                 eprintln!(
                     "failed to store a status update: {}",
-                    crate::error_chain::chain(&*error)
+                    bramble_core::error_chain::chain(&*error)
                 );
                 self.unwritten.lock().insert(update.uuid.clone());
             }

@@ -6,6 +6,7 @@
 mod nft;
 mod proxy;
 
+pub use bramble_net::Transport;
 pub use nft::NftPublisher;
 pub use proxy::ProxyPublisher;
 
@@ -14,7 +15,6 @@ use bramble_core::model::HostAlert;
 use bramble_net::{DropCounters, Firewall, Hook, NftError};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::io;
 use std::net::SocketAddrV4;
 use thiserror::Error;
@@ -34,30 +34,15 @@ pub enum PublishError {
         #[source]
         source: io::Error,
     },
-    #[error("{transport} port {port} of this host is in use by another program")]
+    #[error("port {port}/{transport} of this host is in use by another program")]
     PortTaken { transport: Transport, port: u16 },
-    #[error("failed to listen on {transport} port {port}")]
+    #[error("failed to listen on port {port}/{transport}")]
     Listen {
         transport: Transport,
         port: u16,
         #[source]
         source: io::Error,
     },
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Transport {
-    Tcp,
-    Udp,
-}
-
-impl fmt::Display for Transport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Transport::Tcp => "TCP",
-            Transport::Udp => "UDP",
-        })
-    }
 }
 
 /// Maps each published host port to a container's address and port.

@@ -7,6 +7,7 @@ use crate::commands::data::images::progress_bar;
 use crate::output::{note, write};
 use crate::platform::input_bytes;
 use anyhow::{Context, Result, bail};
+use bramble_core::remedy::Operation;
 use bramble_protocol::native::{VolumeSettings, VolumeState, VolumeView};
 use bramble_protocol::operations as op;
 use bytes::Bytes;
@@ -25,7 +26,8 @@ const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 pub(super) async fn export(client: &Client, name: &str, snapshot: Option<&str>) -> Result<u8> {
     if io::stdout().is_terminal() {
         bail!(
-            "refusing to write an archive to a terminal. Run `bramble volume export {name} > FILE.tar`"
+            "refusing to write an archive to a terminal. Run `{} > FILE.tar`",
+            Operation::ExportVolume { volume: name.to_string(), snapshot: None }
         );
     }
     let volume =
@@ -60,7 +62,8 @@ pub(super) async fn export(client: &Client, name: &str, snapshot: Option<&str>) 
 pub(super) async fn import(client: &Client, global: &GlobalArgs, name: &str) -> Result<u8> {
     if io::stdin().is_terminal() {
         bail!(
-            "expected a tar archive on standard input. Run `bramble volume import {name} < FILE.tar`"
+            "expected a tar archive on standard input. Run `{} < FILE.tar`",
+            Operation::ImportVolume { volume: name.to_string() }
         );
     }
     let bar = progress_bar(input_bytes());

@@ -3,8 +3,9 @@
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::output::{escape_line, print, print_json};
-use crate::table::{Table, age, size};
+use crate::table::{Table, age};
 use anyhow::Result;
+use bramble_core::units::format_size;
 use bramble_protocol::native::{Comparison, VolumeState, VolumeView};
 use bramble_protocol::operations as op;
 use serde_json::json;
@@ -37,7 +38,7 @@ pub(super) fn table(volumes: Vec<VolumeView>) -> Table {
             if volume.reserved_bytes == 0 && volume.named {
                 "-".into()
             } else {
-                size(volume.reserved_bytes)
+                format_size(volume.reserved_bytes)
             },
             used(&volume),
             copies(&volume),
@@ -91,7 +92,7 @@ fn or_dash(text: String) -> String {
 
 pub(super) fn used(volume: &VolumeView) -> String {
     let unknown = if volume.host.is_empty() { "-" } else { "?" };
-    volume.used_bytes.map_or_else(|| unknown.into(), size)
+    volume.used_bytes.map_or_else(|| unknown.into(), format_size)
 }
 
 /// Returns the number of current copies, out of the desired number.
@@ -120,7 +121,10 @@ pub(super) async fn inspect(client: &Client, global: &GlobalArgs, name: &str) ->
         ("Scope", volume.scope.clone()),
         (
             "Size",
-            Some(volume.reserved_bytes).filter(|bytes| *bytes > 0).map(size).unwrap_or_default(),
+            Some(volume.reserved_bytes)
+                .filter(|bytes| *bytes > 0)
+                .map(format_size)
+                .unwrap_or_default(),
         ),
         ("Used", used(&volume)),
     ];

@@ -120,8 +120,8 @@ impl NodeVolumes {
             let name = volume.display_name();
             let moved = moving.await.with_context(|| {
                 format!(
-                    "the node was not removed, because {name} cannot move. Try again when the node is reachable. \
-                     A removal with --force, or of an unreachable node, loses the writes since the last copy"
+                    "the node was not removed, because {name} cannot move (a removal with --force, or of an unreachable \
+                     node, loses the writes since the last copy)"
                 )
             })?;
             note!("moved {name} to {}", moved.host);

@@ -8,6 +8,7 @@ use crate::output::{note, print, print_json};
 use crate::table::age;
 use anyhow::{Result, bail};
 use bramble_core::model::LABEL_PROJECT;
+use bramble_core::remedy::Operation;
 use bramble_protocol::native::{VolumeAction, VolumeView};
 use bramble_protocol::operations as op;
 use std::time::Duration;
@@ -120,8 +121,8 @@ async fn note_remains(
         note!("warning: {previous} may still be writing until it reconnects or is switched off");
     }
     note!(
-        "note: the data of {previous} stays there, as a diverged snapshot. See `bramble \
-         volume snapshots {name}`"
+        "note: the data of {previous} stays there, as a diverged snapshot. See `{}`",
+        Operation::ListSnapshots { volume: name.to_string() }
     );
     let volumes = client.call(op::ListVolumes::new().usage(Some(false))).await?.parse()?;
     let shares_user =
@@ -132,8 +133,9 @@ async fn note_remains(
         let other = other.display_name();
         note!(
             "warning: {other} is used by the same apps and has no copy on {}, so they stay pending. \
-             Move it, fail it over, or discard it with `bramble volume rm --force {other}`",
-            after.host
+             Move it, fail it over, or discard it with `{}`",
+            after.host,
+            Operation::RemoveVolume { volume: Some(other.to_string()), force: true }
         );
     }
     Ok(())
@@ -159,8 +161,9 @@ pub(super) async fn replace_data(client: &Client, before: VolumeView) -> Result<
     if let Some(snapshot) = replaced.rfind(|snapshot| !before.snapshots.contains(snapshot)) {
         let (name, id) = (after.name.as_deref().unwrap_or_default(), &snapshot.id);
         note!(
-            "note: the previous data is kept as snapshot {id}. Restore it with `bramble volume \
-             rollback {name} {id}`, or free its space with `bramble volume rm {name} --snapshot {id}`"
+            "note: the previous data is kept as snapshot {id}. Restore it with `{}`, or free its space with `{}`",
+            Operation::RollBackVolume { volume: name.into(), snapshot: id.to_string() },
+            Operation::remove_snapshot(name, id)
         );
     }
     Ok(())
@@ -189,7 +192,8 @@ pub(crate) async fn remove_unused(
             None if volume.copies_local_path() => {
                 let name = volume.display_name();
                 note!(
-                    "note: keeping the volume {name}, which has the files of a local path. Delete it with `bramble volume rm {name}`"
+                    "note: keeping the volume {name}, which has the files of a local path. Delete it with `{}`",
+                    Operation::remove_volume(name)
                 )
             }
             Some(user) => {

@@ -7,6 +7,7 @@ use crate::commands::terminal::confirm;
 use crate::output::{note, print, print_json};
 use crate::table::age;
 use anyhow::{Result, bail};
+use bramble_core::remedy::Operation;
 use bramble_protocol::native::{VolumeState, VolumeView};
 use bramble_protocol::operations as op;
 use std::io::{IsTerminal, stdin};
@@ -49,7 +50,8 @@ pub(super) async fn remove(
         found.filter(|volume| !volume.users.is_empty()).as_ref().and_then(spare_copy)
     {
         note!(
-            "warning: this also deletes {copy}. To continue with it, run `bramble volume failover {name} --force`"
+            "warning: this also deletes {copy}. To continue with it, run `{}`",
+            Operation::FailOver { volume: name.to_string(), node: None, force: true }
         );
         if !yes && stdin().is_terminal() && !confirm("Delete all copies?")? {
             bail!("nothing was removed");

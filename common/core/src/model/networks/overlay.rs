@@ -118,7 +118,7 @@ impl State {
     pub fn attachments_of(&self, app: &App) -> Vec<Attachment> {
         let applies = |since: Time| app.id.owner().is_job() || app.tasks_since() >= since;
         let joins_namespace =
-            self.supports(crate::level::DOCKER_LIFECYCLE) && app.policy().network_owner().is_some();
+            self.follows(crate::replay::DOCKER_LIFECYCLE) && app.policy().network_owner().is_some();
         if joins_namespace || !self.overlay.since.is_some_and(applies) {
             return Vec::new();
         }
@@ -188,8 +188,7 @@ impl State {
     /// Returns the agents that cannot run another task on a network.
     pub fn agents_without_addresses(&self) -> BTreeMap<AgentId, Ineligibility> {
         let in_use = self.task_addresses();
-        let problem = |id: &AgentId, supported: bool| match self.overlay.subnets.get(id) {
-            _ if !supported => Some(Ineligibility::NetworksUnsupported),
+        let problem = |id: &AgentId| match self.overlay.subnets.get(id) {
             None => Some(Ineligibility::AddressesExhausted { subnet: None }),
             Some(NodeSubnet { cidr, .. }) => {
                 let used =
@@ -198,10 +197,7 @@ impl State {
                 is_full.then_some(Ineligibility::AddressesExhausted { subnet: Some(*cidr) })
             }
         };
-        let agents = self.agents.iter();
-        agents
-            .filter_map(|(id, agent)| Some((id.clone(), problem(id, agent.tunnel.is_some())?)))
-            .collect()
+        self.agents.keys().filter_map(|id| Some((id.clone(), problem(id)?))).collect()
     }
 }
 

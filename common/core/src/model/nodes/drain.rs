@@ -22,8 +22,6 @@ pub enum Ineligibility {
     Leaving,
     /// The agent is restricted to other apps.
     Restricted,
-    /// The app joins a network, which the agent's version does not support.
-    NetworksUnsupported,
     /// The app joins a network, and the agent's subnet is full, or no subnet was left for it.
     AddressesExhausted { subnet: Option<crate::model::Ipv4Cidr> },
     /// The app's volumes rule the agent out.
@@ -39,8 +37,8 @@ pub enum Ineligibility {
 /// Why a task cannot use its volumes on an agent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum VolumeConflict {
-    /// The agent's version does not support external volumes.
-    Unsupported,
+    /// The agent has not connected since a release that had no volumes.
+    Unregistered,
     /// The volume is on the node `host`, or has to join other volumes there.
     Elsewhere {
         volume: String,

@@ -96,7 +96,7 @@ pub struct NewKeys {
     /// The number of requests before the keys were generated.
     #[serde(default)]
     pub requests: u64,
-    /// Includes the CA that is replaced. Empty below `level::KEY_ROTATION`.
+    /// Includes the CA that is replaced. Empty below `replay::KEY_ROTATION`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retired_cas: Vec<RetiredCa>,
 }

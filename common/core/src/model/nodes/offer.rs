@@ -39,21 +39,20 @@ pub struct Offer {
     /// Service ports that the node does not serve, because other host processes use them.
     #[serde(default)]
     pub occupied_ports: Vec<u16>,
-    /// Permissions that the node denies; empty if an older agent does not report them.
+    /// Permissions that the node denies.
     #[serde(default)]
     #[serde(rename = "forbids")]
     pub denied: BTreeSet<Permission>,
-    /// The agent does not restart finished job runs. Older agents do.
+    /// Always true. A leader of the previous release gives jobs and frameworks no agent without it.
     #[serde(default)]
-    #[serde(rename = "knows_jobs")]
-    pub supports_jobs: bool,
+    pub knows_jobs: bool,
     #[serde(default)]
     pub tunnels: TunnelReport,
     /// The port at which tasks on the host network reach the node's API over loopback. `None` if
-    /// they cannot, or if the agent's version has no executor API.
+    /// they cannot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_port: Option<u16>,
-    #[serde(default, skip_serializing_if = "crate::model::KvSupport::is_none")]
+    #[serde(default)]
     pub kv: crate::model::KvSupport,
 }
 

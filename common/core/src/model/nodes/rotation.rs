@@ -1,7 +1,6 @@
 //! The record of key rotations.
 
-use crate::level;
-use crate::model::{Cluster, NodeId, Sealed, State};
+use crate::model::{NodeId, Sealed, State};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -39,13 +38,6 @@ impl State {
             cluster.rotation_due = true;
             cluster.join_secret_sha256.clear();
         }
-    }
-
-    /// Agents may not know the key of a restored master, so a rotation that did not retain the CA would lock them out.
-    pub fn rotation_awaits_level(&self) -> bool {
-        let is_restored =
-            |cluster: &Cluster| cluster.rotation_due && cluster.join_secret_sha256.is_empty();
-        !self.supports(level::KEY_ROTATION) && self.cluster.as_ref().is_some_and(is_restored)
     }
 
     pub fn is_rotation_due(&self) -> bool {

@@ -28,7 +28,7 @@ pub struct Vitals {
     pub alerts: Vec<HostAlert>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pressure: Option<Pressure>,
-    /// The version of bramble, from 0.4.0 on.
+    /// The version of bramble.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// Whether the node runs tasks as plain processes (`--isolation none`).

@@ -18,8 +18,8 @@ pub use replication::ReplicationOptions;
 pub use rollout::CanarySize;
 pub use table::*;
 
-use crate::level;
 use crate::model::App;
+use crate::replay;
 use crate::typo::closest_match;
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ pub struct Label {
     pub description: &'static str,
     pub on_invalid: OnInvalid,
     /// The feature level from which a change needs no new tasks; `None` if it always does.
-    pub in_place_from: Option<level::Feature>,
+    in_place_from: Option<replay::Rule>,
     check: Check,
 }
 
@@ -91,6 +91,10 @@ impl Label {
         })
     }
 
+    pub fn restarts_tasks(&self) -> bool {
+        self.in_place_from.is_none()
+    }
+
     /// Returns why the parser rejects a value.
     pub fn error(&self, value: &str) -> Option<String> {
         (self.check)(value).err()
@@ -101,9 +105,9 @@ impl Label {
         let from = match Label::named(name) {
             Some(label) => label.in_place_from,
             // Only load balancers read the rest of marathon-lb's labels.
-            None => name.starts_with(ROUTE_PREFIX).then_some(level::ROUTING_LABELS),
+            None => name.starts_with(ROUTE_PREFIX).then_some(replay::ROUTING_LABELS),
         };
-        from.is_some_and(|feature| feature.is_in(level))
+        from.is_some_and(|feature| feature.applies_at(level))
     }
 }
 

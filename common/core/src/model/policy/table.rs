@@ -5,18 +5,18 @@ use super::parse::{
 };
 use super::rollout::{CanarySize, canary_size};
 use super::{AppPolicy, Label, LabelTopic, OnInvalid, replication};
-use crate::level::{
-    DOCKER_LIFECYCLE, ENTRY_POINTS_LABEL, FULL_BACKUP, Feature, JOBS, NODE_LOSS, PROJECT_LABEL,
-    ROUTING_LABELS, VOLUMES, WORKING_DIR_LABEL,
-};
 use crate::model::Schedule;
 use crate::model::{DeviceRequest, Replication, device_requests};
+use crate::replay::{
+    DOCKER_LIFECYCLE, ENTRY_POINTS_LABEL, FULL_BACKUP, JOBS, NODE_LOSS, PROJECT_LABEL,
+    ROUTING_LABELS, Rule, VOLUMES, WORKING_DIR_LABEL,
+};
 use ::core::net::Ipv4Addr;
 use OnInvalid::{Reject, RejectNew, Warn};
 
-const NEW_TASKS: Option<Feature> = None;
+const NEW_TASKS: Option<Rule> = None;
 
-const fn in_place(feature: Feature) -> Option<Feature> {
+const fn in_place(feature: Rule) -> Option<Rule> {
     Some(feature)
 }
 

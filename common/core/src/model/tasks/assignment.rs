@@ -210,7 +210,7 @@ pub struct DisconnectPolicy {
     #[serde(default)]
     pub after_end: ExitPolicy,
     /// The executor also enforces `stop_after_ms`, through an extended lease, so that the task
-    /// stops even if its agent is down. Older agents ignore this field.
+    /// stops even if its agent is down.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fenced: bool,
     /// How long a `leased` task may outlast its agent's lease.

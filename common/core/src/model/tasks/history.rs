@@ -33,7 +33,7 @@ pub struct TaskExit {
     /// The last lines that the task wrote to its standard error.
     #[serde(rename = "last_words")]
     pub last_output: String,
-    /// `None` before [`crate::level::EXIT_REASONS`], or if the agent did not report one.
+    /// `None` before [`crate::replay::EXIT_REASONS`], or if the agent did not report one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<ExitReason>,
 }
@@ -75,6 +75,7 @@ impl AppRecord {
             updates: <_>::default(),
             last_task: None,
             stopped_during_pull: None,
+            inherited: <_>::default(),
         }
     }
 

@@ -4,18 +4,18 @@
 //! so scaling and restarts lose no data. The data of a removed instance (its app was removed, or
 //! its agent was unreachable for too long) is retained for a while.
 
-use crate::level;
 use crate::model::{
     Agent, AgentId, App, AppId, BYTES_PER_MIB, Goal, Instance, InstanceId, Resources, State,
     VOLUME_NAME_BYTES_MAX, Volume, VolumeId, VolumeRecord, VolumeSource,
 };
+use crate::replay;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The persistent volumes of one instance. Their records say where they are: see [`State::node_of`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reservation {
-    /// Stored only below [`level::VOLUME_RECORDS`].
+    /// Stored only below [`replay::VOLUME_RECORDS`].
     #[serde(default, rename = "agent_id", skip_serializing_if = "Option::is_none")]
     pub legacy_agent: Option<AgentId>,
     /// The name of `legacy_agent` at the time of the reservation.
@@ -155,7 +155,7 @@ impl State {
         let mut records = volumes
             .map(|volume| self.item_record(&crate::model::DataItem::Volume(volume.name.clone())));
         self.is_in_reach(reservation)
-            || (self.supports(crate::level::NODE_LOSS)
+            || (self.follows(crate::replay::NODE_LOSS)
                 && records.any(|record| record.saved_at().is_some()))
     }
 
@@ -169,7 +169,7 @@ impl State {
     pub fn fits(&self, reservation: &Reservation, app: &App) -> bool {
         let mut reserved =
             reservation.volumes.iter().map(|v| (v.container_path.as_str(), v.size_bytes));
-        if self.supports(level::VOLUMES) {
+        if self.follows(replay::VOLUMES) {
             reserved.any(|(path, _)| app.local_volumes().any(|(other, _)| other == path))
         } else {
             reserved.eq(app.local_volumes())
@@ -184,7 +184,7 @@ impl State {
         node: &AgentId,
     ) -> Vec<VolumeId> {
         let mut added = Vec::new();
-        for volume in reservation.volumes.iter().filter(|_| self.supports(level::VOLUMES)) {
+        for volume in reservation.volumes.iter().filter(|_| self.follows(replay::VOLUMES)) {
             if self.volumes.contains_key(&volume.id) {
                 continue;
             }
@@ -220,7 +220,7 @@ impl State {
     /// Returns the reservations on each agent apart from tasks: all copies of volumes, and released
     /// volumes that the agent has not deleted yet.
     pub fn reserved(&self) -> BTreeMap<&AgentId, Resources> {
-        let unrecorded = (!self.supports(level::VOLUMES)).then(|| self.legacy_reservations());
+        let unrecorded = (!self.follows(replay::VOLUMES)).then(|| self.legacy_reservations());
         let unrecorded = unrecorded.into_iter().flatten();
         let copies = self.volumes.values().flat_map(|volume| {
             let resources = disk([volume.reserved_bytes()].into_iter());

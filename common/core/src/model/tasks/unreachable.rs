@@ -5,10 +5,10 @@
 //! same deadlines.
 
 use super::lease::certainly_expired_at;
-use crate::level;
 use crate::model::{
     AgentId, Goal, Instance, InstanceId, LABEL_ON_PARTITION, State, Task, Time, UnreachableStrategy,
 };
+use crate::replay;
 
 /// Mesos' name for the state of a task on an unreachable agent.
 pub const TASK_UNREACHABLE: &str = "TASK_UNREACHABLE";
@@ -57,7 +57,7 @@ impl State {
         let is_singleton = app.is_fenced();
         let expunge_at = if is_singleton { certainly_expired_at(since) } else { since };
         // A fenced run blocks the job's next run, even after it was killed.
-        let fenced = self.supports(level::FENCED_RUNS)
+        let fenced = self.follows(replay::FENCED_RUNS)
             && !instance.owner.is_app()
             && app.policy().has(LABEL_ON_PARTITION);
         if instance.goal != Goal::Running && !fenced {

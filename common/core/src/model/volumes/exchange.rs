@@ -1,6 +1,6 @@
 //! The leader's volume assignments and the agents' volume reports. Neither is stored in the log.
 
-use crate::level;
+use crate::level::Gate;
 use crate::model::{
     AgentId, OperationKind, ReplicaState, Snapshot, SnapshotId, State, VolumeFormat, VolumeId,
     VolumeRecord,
@@ -76,12 +76,11 @@ pub struct VolumeReport {
     pub operation: Option<OperationReport>,
     /// Why the node cannot fulfil its role.
     pub error: Option<String>,
-    /// Whether the agent accepts requests to grow its copy. Earlier versions do not.
+    /// Always true, like `verifies`. A leader of the previous release reads both.
     #[serde(default)]
     pub grows_on_request: bool,
     #[serde(default)]
     pub fault: Option<VolumeFault>,
-    /// Whether the agent acts on [`VolumeAssignment::verify`]. Earlier versions do not.
     #[serde(default)]
     pub verifies: bool,
     /// The last move for which the node has read its whole copy. `fault` has the result.
@@ -131,7 +130,7 @@ pub struct ReplicaReport {
     pub sent_bytes: u64,
     /// Why the last transfer failed.
     pub error: Option<String>,
-    /// The [`crate::model::Replica::added`] to which this refers. Earlier versions do not report it.
+    /// The [`crate::model::Replica::added`] to which this refers.
     #[serde(default)]
     pub added: Option<u64>,
     /// The owner's last snapshot at its startup, until it has seen that the replica has no later one.
@@ -179,8 +178,7 @@ impl State {
             VolumeRole::Primary(_) => volume.moving_to(),
             _ => volume.node.as_ref(),
         };
-        let peer_hashes =
-            peer.is_some_and(|peer| self.agent_supports(peer, level::COMPARED_COPIES));
+        let peer_hashes = peer.is_some_and(|peer| self.agent_supports(peer, Gate::ComparedCopies));
         Some(VolumeAssignment {
             epoch,
             format,

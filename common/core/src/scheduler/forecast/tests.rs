@@ -39,7 +39,7 @@ fn offer(agent: &str, cpus_milli: u64) -> Offer {
         own_ports: vec![],
         occupied_ports: vec![],
         denied: <_>::default(),
-        supports_jobs: true,
+        knows_jobs: true,
         kv: <_>::default(),
         api_port: None,
         tunnels: <_>::default(),
@@ -94,7 +94,7 @@ fn a_new_app_is_placed_where_there_is_capacity() {
     let reasons: Vec<String> = found
         .blockers
         .iter()
-        .map(|(agent, reasons)| format!("{agent}: {}", reasons[0].suggested_fix()))
+        .map(|(agent, reasons)| format!("{agent}: {}", reasons[0].remedy()))
         .collect();
     assert_eq!(reasons, ["a: free 1 cpus", "b: set cpus to 0.5 or less, or free 0.5"]);
 }
@@ -138,7 +138,10 @@ fn constraints_count_running_tasks() {
     let found = forecast(&state, vec![offer("a", 4000), offer("b", 4000)], &constrained);
     assert_eq!((placement_counts(&found), found.unplaced), (vec![("b", 1)], 1));
     for (_, reasons) in &found.blockers {
-        assert_eq!(reasons[0].suggested_fix(), "change or remove the constraint [hostname UNIQUE]");
+        assert_eq!(
+            reasons[0].remedy().to_string(),
+            "change or remove the constraint [hostname UNIQUE]"
+        );
     }
 }
 
@@ -167,7 +170,7 @@ fn a_replaced_task_holds_its_resources_until_it_is_stopping() {
     state.instances.insert(waiting.id.clone(), waiting);
     let found = forecast_pending(&state, offers.clone(), &new);
     assert_eq!((found.desired, found.unplaced), (1, 1));
-    assert_eq!(found.blockers[0].1[0].suggested_fix(), "set cpus to 0.5 or less, or free 0.5");
+    assert_eq!(found.blockers[0].1[0].remedy().to_string(), "set cpus to 0.5 or less, or free 0.5");
     // A task that is being stopped counts as gone.
     let old = state.instances.values_mut().find(|i| i.task.is_some()).expect("a running instance");
     old.goal = Goal::Decommissioned;

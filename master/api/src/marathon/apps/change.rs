@@ -13,6 +13,7 @@ use bramble_core::model::{App, AppId, AppRecord, Time};
 use bramble_core::validate::{self, Violation};
 use bramble_master::propose::ProposeError;
 use bramble_protocol::normalize::{normalize, resolve_id};
+use bramble_protocol::operations as op;
 use bramble_protocol::rest::app::AppView;
 use bramble_protocol::rest::classic::{classic, is_classic};
 use bramble_protocol::rest::error::{FieldError, fields};
@@ -32,14 +33,14 @@ struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    async fn read(call: &'a RequestContext, body: Body) -> Result<Request<'a>, ApiError> {
+    async fn read(
+        call: &'a RequestContext,
+        body: Body,
+        force: bool,
+        partial: Option<bool>,
+    ) -> Result<Request<'a>, ApiError> {
         let body = call.definition(body::json(&call.headers, body).await?);
-        Ok(Request {
-            call,
-            force: call.query.flag("force", false),
-            partial: call.query.flag("partialUpdate", true),
-            body,
-        })
+        Ok(Request { call, force, partial: partial.unwrap_or(true), body })
     }
 
     /// Returns the store's current time.
@@ -74,8 +75,12 @@ impl<'a> Request<'a> {
 }
 
 /// `POST /v2/apps`.
-pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
-    let request = Request::read(call, body).await?;
+pub(crate) async fn create(
+    call: &RequestContext,
+    op: &op::CreateApp,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let request = Request::read(call, body, op.force, None).await?;
     let update = parse::app_update(&request.body).map_err(|mut details| {
         if request.body.is_object() && request.body.get("id").is_none() {
             details.push(no_id(""));
@@ -88,7 +93,7 @@ pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, A
     let app = new_app(&update, request.now())?;
     let id = app.id.clone();
     let api = request.call.api();
-    if call.query.flag("dryRun", false) {
+    if op.dry_run {
         if request.record(&id).is_some() {
             return Err(ProposeError::Rejected(Rejection::AppExists(id)).into());
         }
@@ -117,8 +122,13 @@ fn location(request: &Request<'_>, id: &AppId) -> Option<HeaderValue> {
 
 /// `PUT /v2/apps/{id}`: creates or updates the app, or rolls it back if the body has only
 /// `version`.
-pub(crate) async fn put(call: &RequestContext, id: AppId, body: Body) -> Result<Reply, ApiError> {
-    let request = Request::read(call, body).await?;
+pub(crate) async fn put(
+    call: &RequestContext,
+    id: AppId,
+    op: &op::PutApp,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let request = Request::read(call, body, op.force, op.partial_update).await?;
     let update = parse::app_update(&request.body).map_err(wrong_type)?;
     if update.rollback().is_some() {
         call.audit.mark_rollback();
@@ -135,7 +145,7 @@ pub(crate) async fn put(call: &RequestContext, id: AppId, body: Body) -> Result<
         (request.partial, request.now()),
         "",
     )?;
-    if call.query.flag("dryRun", false)
+    if op.dry_run
         && let AppChange::Create(app) | AppChange::Update(app) = &change
     {
         return Ok(native::dry_run(call, app));
@@ -149,8 +159,13 @@ pub(crate) async fn put(call: &RequestContext, id: AppId, body: Body) -> Result<
 }
 
 /// `PATCH /v2/apps/{id}`: updates an existing app and never creates one.
-pub(crate) async fn patch(call: &RequestContext, id: AppId, body: Body) -> Result<Reply, ApiError> {
-    let request = Request::read(call, body).await?;
+pub(crate) async fn patch(
+    call: &RequestContext,
+    id: AppId,
+    force: bool,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let request = Request::read(call, body, force, None).await?;
     let update = parse::app_update(&request.body).map_err(wrong_type)?;
     let _guard = call.shared.edit_locks.lock_app(&id).await;
     let record = request.record(&id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
@@ -167,15 +182,23 @@ pub(crate) async fn patch(call: &RequestContext, id: AppId, body: Body) -> Resul
 }
 
 /// `PUT /v2/apps`: creates or updates several apps in a single deployment.
-pub(crate) async fn put_many(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
-    let request = Request::read(call, body).await?;
+pub(crate) async fn put_many(
+    call: &RequestContext,
+    op: &op::PutApps,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let request = Request::read(call, body, op.force, op.partial_update).await?;
     let _guard = call.shared.edit_locks.lock_all().await;
     request.finish_many(true).await
 }
 
 /// `PATCH /v2/apps`: updates several apps, all of which must exist.
-pub(crate) async fn patch_many(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
-    let request = Request::read(call, body).await?;
+pub(crate) async fn patch_many(
+    call: &RequestContext,
+    force: bool,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let request = Request::read(call, body, force, None).await?;
     let _guard = call.shared.edit_locks.lock_all().await;
     request.finish_many(false).await
 }
@@ -238,19 +261,28 @@ fn changes_for_updates(
 }
 
 /// `POST /v2/apps/{id}/restart`.
-pub(crate) async fn restart(call: &RequestContext, id: AppId) -> Result<Reply, ApiError> {
-    let force = call.query.flag("force", false);
+pub(crate) async fn restart(
+    call: &RequestContext,
+    id: AppId,
+    force: bool,
+) -> Result<Reply, ApiError> {
     refuse_pod(call, &id)?;
     let started = change::change_apps(call, vec![AppChange::Restart(id)], force).await?;
     Ok(change::result(StatusCode::OK, &started))
 }
 
 /// `DELETE /v2/apps/{id}`; unlike elsewhere, `force` is true by default.
-pub(crate) async fn delete(call: &RequestContext, id: AppId) -> Result<Reply, ApiError> {
-    let force = call.query.flag("force", true);
+pub(crate) async fn delete(
+    call: &RequestContext,
+    id: AppId,
+    op: &op::RemoveApp,
+) -> Result<Reply, ApiError> {
+    let force = op.force.unwrap_or(true);
     refuse_pod(call, &id)?;
     let started = change::change_apps(call, vec![AppChange::Remove(id.clone())], force).await?;
-    change::wipe(call, |app| *app == id).await?;
+    if op.wipe {
+        change::wipe(call, |app| *app == id).await?;
+    }
     Ok(change::result(StatusCode::OK, &started))
 }
 

@@ -2,7 +2,6 @@
 
 use super::stats::{TaskStats, task_stats};
 use crate::marathon::tasks;
-use crate::transport::query::Query;
 use bramble_core::model::{AppRecord, Instance, State, Task, Time};
 use bramble_protocol::rest::app::{AppView, Counts};
 use bramble_protocol::rest::probing::{ReadinessCheckResultJson, readiness_results};
@@ -20,9 +19,9 @@ pub(crate) struct Embed {
 
 impl Embed {
     /// Parses `embed` for an app list, which includes only the requested data.
-    pub(crate) fn of_list(query: &Query) -> Embed {
+    pub(crate) fn of_list(values: &[String]) -> Embed {
         let mut embed = Embed::default();
-        for value in query.all("embed") {
+        for value in values {
             let prefixes = ["group.apps.", "apps.", "app."];
             let name = prefixes.iter().find_map(|p| value.strip_prefix(p)).unwrap_or(value);
             match name {
@@ -39,8 +38,8 @@ impl Embed {
     }
 
     /// Parses `embed` for a single app, which always includes its tasks and last failure.
-    pub(super) fn of_one(query: &Query) -> Embed {
-        Embed { tasks: true, last_failure: true, ..Embed::of_list(query) }
+    pub(super) fn of_one(values: &[String]) -> Embed {
+        Embed { tasks: true, last_failure: true, ..Embed::of_list(values) }
     }
 }
 
@@ -89,8 +88,9 @@ mod tests {
 
     #[test]
     fn embed_values_accept_any_prefix() {
-        let parse =
-            |query: &str| Embed::of_list(&Query::of(&format!("/v2/apps?{query}").parse().unwrap()));
+        let parse = |query: &str| {
+            Embed::of_list(&Vec::from_iter(query.split('&').map(|pair| pair.replace("embed=", ""))))
+        };
         let none = Embed::default();
         let rows = [
             ("", none),

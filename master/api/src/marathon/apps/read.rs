@@ -6,6 +6,7 @@ use crate::error::ApiError;
 use crate::marathon::selector::Selector;
 use crate::transport::reply::{self, Reply};
 use bramble_core::model::{App, AppId, GroupId, State};
+use bramble_protocol::operations as op;
 use bramble_protocol::rest::app::canonical;
 use bramble_protocol::rest::error::ErrorBody;
 use bramble_protocol::rest::version as rest;
@@ -31,9 +32,9 @@ struct SingleApp {
 }
 
 /// `GET /v2/apps?cmd=&id=&label=&embed=`.
-pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
-    let filter = Filter::of(call)?;
-    let (embed, now) = (Embed::of_list(&call.query), call.api().store.now());
+pub(crate) fn list(call: &RequestContext, op: &op::ListApps) -> Result<Reply, ApiError> {
+    let filter = Filter::of(op)?;
+    let (embed, now) = (Embed::of_list(&op.embed), call.api().store.now());
     let body = call.api().store.read(|state| {
         let matching = state.only_apps().filter(|record| filter.matches(&record.app));
         let apps: Vec<_> = matching.map(|r| app_info(state, r, embed, now)).collect();
@@ -43,8 +44,12 @@ pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
 }
 
 /// `GET /v2/apps/{group}/*`: always includes tasks and last failures.
-pub(crate) fn below(call: &RequestContext, prefix: &str) -> Result<Reply, ApiError> {
-    let (embed, now) = (Embed::of_one(&call.query), call.api().store.now());
+pub(crate) fn below(
+    call: &RequestContext,
+    prefix: &str,
+    embed: &[String],
+) -> Result<Reply, ApiError> {
+    let (embed, now) = (Embed::of_one(embed), call.api().store.now());
     let body = call.api().store.read(|state| {
         group_exists(state, prefix)?;
         let matching = state.only_apps().filter(|r| r.app.id.as_str().starts_with(prefix));
@@ -65,8 +70,8 @@ pub(crate) fn group_exists(state: &State, prefix: &str) -> Result<(), ApiError> 
 }
 
 /// `GET /v2/apps/{id}?embed=`.
-pub(crate) fn get(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
-    let (embed, now) = (Embed::of_one(&call.query), call.api().store.now());
+pub(crate) fn get(call: &RequestContext, id: &AppId, embed: &[String]) -> Result<Reply, ApiError> {
+    let (embed, now) = (Embed::of_one(embed), call.api().store.now());
     let body = call.api().store.read(|state| {
         let record = state.app(id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
         Ok::<_, ApiError>(SingleApp { app: app_info(state, record, embed, now) })
@@ -106,10 +111,16 @@ struct Filter {
 }
 
 impl Filter {
-    fn of(call: &RequestContext) -> Result<Filter, ApiError> {
-        let text = |key| call.query.get(key).filter(|v| !v.is_empty()).map(str::to_lowercase);
-        let labels = call.query.all("label").filter(|v| !v.is_empty()).map(Selector::parse);
-        Ok(Filter { cmd: text("cmd"), id: text("id"), labels: labels.collect::<Result<_, _>>()? })
+    fn of(op: &op::ListApps) -> Result<Filter, ApiError> {
+        let text = |value: &Option<String>| {
+            value.as_deref().filter(|v| !v.is_empty()).map(str::to_lowercase)
+        };
+        let labels = op.label.iter().filter(|v| !v.is_empty()).map(|v| Selector::parse(v));
+        Ok(Filter {
+            cmd: text(&op.cmd),
+            id: text(&op.id),
+            labels: labels.collect::<Result<_, _>>()?,
+        })
     }
 
     fn matches(&self, app: &App) -> bool {

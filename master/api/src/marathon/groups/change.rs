@@ -14,10 +14,11 @@ use axum::body::Body;
 use bramble_core::command::{Command, GroupChange, Rejection};
 use bramble_core::event::Event;
 use bramble_core::model::{AppId, DeploymentId, GroupId, Plan, Time};
-use bramble_core::{level, state_machine};
+use bramble_core::state_machine;
 use bramble_protocol::normalize::group::{
     GroupChanges, check_exclusive, define, resolve_group_id, restore, scale,
 };
+use bramble_protocol::operations as op;
 use bramble_protocol::rest::deployment::step;
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::rest::event::EventBody;
@@ -32,6 +33,7 @@ use uuid::Uuid;
 pub(crate) async fn create(
     call: &RequestContext,
     base: GroupId,
+    force: bool,
     body: Body,
 ) -> Result<Reply, ApiError> {
     let update = read(call, body).await?;
@@ -54,7 +56,7 @@ pub(crate) async fn create(
             *change = GroupChange::Create { id: id.clone(), dependencies };
         }
     }
-    let started = start(call, &id, changes).await?;
+    let started = start(call, &id, changes, force).await?;
     let mut response = change::result(StatusCode::CREATED, &started);
     if let Ok(location) = HeaderValue::try_from(format!("http://{}/v2/groups{id}", call.host())) {
         response.headers_mut().insert(header::LOCATION, location);
@@ -67,6 +69,7 @@ pub(crate) async fn create(
 pub(crate) async fn put(
     call: &RequestContext,
     path: GroupId,
+    op: &op::PutGroup,
     body: Body,
 ) -> Result<Reply, ApiError> {
     let update = read(call, body).await?;
@@ -76,7 +79,7 @@ pub(crate) async fn put(
     let id = id_from_body(&update, &path)?.unwrap_or(path);
     let _guard = call.shared.edit_locks.lock_all().await;
     let changes = compute_changes(call, &update, &id)?;
-    if call.query.flag("dryRun", false) {
+    if op.dry_run {
         let placeholder_id = DeploymentId::new("");
         authorization::permit(call, &command(&placeholder_id, &id, changes.clone(), false))?;
         let plan = call
@@ -89,7 +92,7 @@ pub(crate) async fn put(
             .map_err(bramble_master::propose::ProposeError::from)?;
         return Ok(reply::json(StatusCode::OK, &steps(&plan)));
     }
-    let started = start(call, &id, changes).await?;
+    let started = start(call, &id, changes, op.force).await?;
     if update.scale_by_ppm.given() == Some(&0) {
         let apps: Vec<AppId> = call
             .api()
@@ -109,11 +112,17 @@ pub(crate) fn replacement(call: &RequestContext, body: &Value) -> Result<Command
 
 /// `DELETE /v2/groups/{id}`: removes the group and its contents. With `wipe`, also deletes their
 /// data.
-pub(crate) async fn delete(call: &RequestContext, id: GroupId) -> Result<Reply, ApiError> {
+pub(crate) async fn delete(
+    call: &RequestContext,
+    id: GroupId,
+    op: &op::RemoveGroup,
+) -> Result<Reply, ApiError> {
     let changes = GroupChanges { groups: vec![GroupChange::Remove(id.clone())], apps: Vec::new() };
-    let started = start(call, &id, changes).await?;
-    let prefix = id.prefix();
-    change::wipe(call, |app| app.as_str().starts_with(&prefix)).await?;
+    let started = start(call, &id, changes, op.force).await?;
+    if op.wipe {
+        let prefix = id.prefix();
+        change::wipe(call, |app| app.as_str().starts_with(&prefix)).await?;
+    }
     Ok(change::result(StatusCode::OK, &started))
 }
 
@@ -167,9 +176,6 @@ fn compute_changes(
     check_exclusive(update).map_err(not_valid)?;
     let store = &call.api().store;
     let compact = |changes: GroupChanges| {
-        if !store.read(|state| state.supports(level::LARGE_INPUT)) {
-            return changes;
-        }
         let apps = changes.apps.into_iter();
         let apps = store.read(|state| apps.map(|change| change.compact(state)).collect());
         GroupChanges { apps, groups: changes.groups }
@@ -204,8 +210,9 @@ async fn start(
     call: &RequestContext,
     group: &GroupId,
     changes: GroupChanges,
+    force: bool,
 ) -> Result<StartedDeployment, ApiError> {
-    let (api, force) = (call.api(), call.query.flag("force", false));
+    let api = call.api();
     let id = DeploymentId::new(Uuid::new_v4().to_string());
     let committed =
         change::commit(call, command(&id, group, changes, force)).await.inspect_err(|error| {

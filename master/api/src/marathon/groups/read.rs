@@ -4,7 +4,6 @@ use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::marathon::apps::{AppInfo, Embed, app_info};
 use crate::marathon::pods::current_status;
-use crate::transport::query::Query;
 use crate::transport::reply::{self, Reply};
 use bramble_core::model::{App, Group, GroupId, State, Time};
 use bramble_protocol::rest::app::canonical;
@@ -27,11 +26,11 @@ struct GroupEmbed {
 impl GroupEmbed {
     /// Includes all kinds of members unless the client selects some. Requesting app details implies
     /// the apps themselves.
-    fn of(query: &Query) -> GroupEmbed {
+    fn of(values: &[String]) -> GroupEmbed {
         let mut embed = GroupEmbed { apps: false, groups: false, pods: false };
         let mut explicit = false;
-        for value in query.all("embed") {
-            match value {
+        for value in values {
+            match value.as_str() {
                 "group.groups" => embed.groups = true,
                 "group.apps" => embed.apps = true,
                 "group.pods" => embed.pods = true,
@@ -45,20 +44,28 @@ impl GroupEmbed {
 }
 
 /// `GET /v2/groups/{id}?embed=`.
-pub(crate) fn get(call: &RequestContext, id: &GroupId) -> Result<Reply, ApiError> {
-    let (embed, now) = (Embed::of_list(&call.query), call.api().store.now());
+pub(crate) fn get(
+    call: &RequestContext,
+    id: &GroupId,
+    embedded: &[String],
+) -> Result<Reply, ApiError> {
+    let (embed, now) = (Embed::of_list(embedded), call.api().store.now());
     let body = call.api().store.read(|state| {
         let root = existing(state, id)?;
         let info = |app: &App| state.apps.get(&app.id).map(|r| app_info(state, r, embed, now));
         let pods = |app: &App| to_json(current_status(state, state.apps.get(&app.id)?)?);
-        Ok::<_, ApiError>(tree(&root, id, GroupEmbed::of(&call.query), &info, &pods))
+        Ok::<_, ApiError>(tree(&root, id, GroupEmbed::of(embedded), &info, &pods))
     })?;
     Ok(reply::json(StatusCode::OK, &body))
 }
 
 /// `GET /v2/groups/{id}/apps`: all apps below the group, in one list.
-pub(crate) fn apps(call: &RequestContext, id: &GroupId) -> Result<Reply, ApiError> {
-    let (embed, now) = (Embed::of_list(&call.query), call.api().store.now());
+pub(crate) fn apps(
+    call: &RequestContext,
+    id: &GroupId,
+    embedded: &[String],
+) -> Result<Reply, ApiError> {
+    let (embed, now) = (Embed::of_list(embedded), call.api().store.now());
     let apps: Vec<AppInfo> = call.api().store.read(|state| {
         state.group(id).ok_or_else(|| unknown(id))?;
         let descendants = state.apps_below(id);
@@ -79,11 +86,16 @@ pub(crate) fn versions(call: &RequestContext, id: &GroupId) -> Result<Reply, Api
 }
 
 /// `GET /v2/groups/{id}/versions/{ts}`: the group at that version.
-pub(crate) fn version(call: &RequestContext, id: &GroupId, at: &str) -> Result<Reply, ApiError> {
+pub(crate) fn version(
+    call: &RequestContext,
+    id: &GroupId,
+    at: &str,
+    embedded: &[String],
+) -> Result<Reply, ApiError> {
     let time = timestamp::parse(at)
         .ok_or_else(|| ApiError::Argument(ErrorBody::bad_timestamp(at).message))?;
     let root = require_version(&call.api().store.read(|state| state.root_at(time)), id, time)?;
-    let group_embed = GroupEmbed::of(&call.query);
+    let group_embed = GroupEmbed::of(embedded);
     let (info, pods) = (|app: &App| Some(canonical(app)), |app: &App| to_json(pod(app)?));
     let body = tree(&root, id, group_embed, &info, &pods);
     Ok(reply::json(StatusCode::OK, &body))
@@ -159,7 +171,7 @@ mod tests {
             ("embed=group.apps.tasks", GroupEmbed { apps: true, ..none }),
         ];
         for (query, expected) in rows {
-            let query = Query::of(&format!("/v2/groups?{query}").parse().unwrap());
+            let query = Vec::from_iter(query.split('&').map(|pair| pair.replace("embed=", "")));
             assert_eq!(GroupEmbed::of(&query), expected);
         }
     }

@@ -12,6 +12,7 @@ use bramble_core::command::{AppChange, Rejection};
 use bramble_core::model::{App, AppId, Time};
 use bramble_master::propose::ProposeError;
 use bramble_protocol::normalize::{normalize_pod, pod_violations, resolve_id};
+use bramble_protocol::operations as op;
 use bramble_protocol::rest::error::{FieldError, fields};
 use bramble_protocol::rest::parse;
 use bramble_protocol::rest::pod::{PodUpdate, pod};
@@ -19,7 +20,11 @@ use http::{HeaderValue, StatusCode, header};
 use serde_json::Value;
 
 /// `POST /v2/pods`.
-pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn create(
+    call: &RequestContext,
+    op: &op::CreatePod,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let value = call.definition(body::json(&call.headers, body).await?);
     let no_id = || FieldError::new("/id", "error.path.missing");
     let update = parse::pod_update(&value).map_err(|mut details| {
@@ -31,13 +36,13 @@ pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, A
     let id =
         id_from_body(&update)?.ok_or_else(|| ApiError::WrongType { details: vec![no_id()] })?;
     let app = definition(&update, id.clone(), None, call.api().store.now())?;
-    if call.query.flag("dryRun", false) {
+    if op.dry_run {
         if call.api().store.read(|state| state.pod(&id).is_some()) {
             return Err(ProposeError::Rejected(Rejection::PodExists(id)).into());
         }
         return Ok(native::dry_run(call, &app));
     }
-    let started = start(call, AppChange::Create(app.clone())).await?;
+    let started = change::change_app(call, AppChange::Create(app.clone()), op.force).await?;
     let mut response = stored_pod_response(call, app, StatusCode::CREATED, &started);
     let host = call.headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let host = host.map_or_else(|| call.shared.address(), str::to_string);
@@ -58,7 +63,12 @@ pub(crate) fn replacement(call: &RequestContext, body: &Value) -> Result<AppChan
 }
 
 /// `PUT /v2/pods/{id}`: replaces the whole definition.
-pub(crate) async fn put(call: &RequestContext, path: AppId, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn put(
+    call: &RequestContext,
+    path: AppId,
+    op: &op::PutPod,
+    body: Body,
+) -> Result<Reply, ApiError> {
     let update = read(call, body).await?;
     let id = resolve_id(path.as_str(), "/").map_err(not_valid)?;
     if let Some(body_id) = id_from_body(&update)?
@@ -69,34 +79,36 @@ pub(crate) async fn put(call: &RequestContext, path: AppId, body: Body) -> Resul
     let _guard = call.shared.edit_locks.lock_app(&id).await;
     let current = call.api().store.read(|state| state.pod(&id).map(|record| record.app.clone()));
     let app = definition(&update, id, current.as_deref(), call.api().store.now())?;
-    if call.query.flag("dryRun", false) {
+    if op.dry_run {
         return Ok(native::dry_run(call, &app));
     }
     let change = match current {
         Some(_) => AppChange::Update(app.clone()),
         None => AppChange::Create(app.clone()),
     };
-    let started = start(call, change).await?;
+    let started = change::change_app(call, change, op.force).await?;
     Ok(stored_pod_response(call, app, StatusCode::OK, &started))
 }
 
 /// `DELETE /v2/pods/{id}`: responds immediately. The pod is gone when its deployment finishes.
-pub(crate) async fn delete(call: &RequestContext, id: AppId) -> Result<Reply, ApiError> {
+pub(crate) async fn delete(
+    call: &RequestContext,
+    id: AppId,
+    op: &op::RemovePod,
+) -> Result<Reply, ApiError> {
     let _guard = call.shared.edit_locks.lock_app(&id).await;
     if call.api().store.read(|state| state.pod(&id).is_none()) {
         return Err(unknown(&id));
     }
-    let started = start(call, AppChange::Remove(id.clone())).await?;
-    change::wipe(call, |pod| *pod == id).await?;
+    let started = change::change_app(call, AppChange::Remove(id.clone()), op.force).await?;
+    if op.wipe {
+        change::wipe(call, |pod| *pod == id).await?;
+    }
     let mut response = change::with_header(reply::empty(StatusCode::ACCEPTED), &started);
     if let Ok(location) = HeaderValue::from_str(started.id.as_str()) {
         response.headers_mut().insert(header::LOCATION, location);
     }
     Ok(response)
-}
-
-async fn start(call: &RequestContext, change: AppChange) -> Result<StartedDeployment, ApiError> {
-    change::change_app(call, change, call.query.flag("force", false)).await
 }
 
 /// Responds with the stored pod, or with the submitted definition if a concurrent change has

@@ -18,8 +18,9 @@ pub(crate) async fn kill_one(
     call: &RequestContext,
     id: &AppId,
     name: &str,
+    wipe: bool,
 ) -> Result<Reply, ApiError> {
-    let mut killed = kill_instances(call, id, &[name.to_string()]).await?;
+    let mut killed = kill_instances(call, id, &[name.to_string()], wipe).await?;
     match killed.pop() {
         Some(killed) => Ok(reply::json(StatusCode::OK, &killed)),
         None => Err(ApiError::InstanceUnknown(name.to_string())),
@@ -30,11 +31,12 @@ pub(crate) async fn kill_one(
 pub(crate) async fn kill_many(
     call: &RequestContext,
     id: &AppId,
+    wipe: bool,
     body: Body,
 ) -> Result<Reply, ApiError> {
     let value = body::json(&call.headers, body).await?;
     let names = parse::instance_ids(&value).map_err(|details| ApiError::WrongType { details })?;
-    Ok(reply::json(StatusCode::OK, &kill_instances(call, id, &names).await?))
+    Ok(reply::json(StatusCode::OK, &kill_instances(call, id, &names, wipe).await?))
 }
 
 /// Kills the named instances of a pod and returns their previous state.
@@ -42,6 +44,7 @@ async fn kill_instances(
     call: &RequestContext,
     id: &AppId,
     names: &[String],
+    wipe: bool,
 ) -> Result<Vec<InstanceJson>, ApiError> {
     let views: Vec<InstanceJson> = call.api().store.read(|state| {
         let record = state.pod(id).ok_or_else(|| unknown(id))?;
@@ -52,7 +55,7 @@ async fn kill_instances(
     })?;
     let ids: Vec<InstanceId> = views.iter().map(|i| InstanceId::new(&*i.instance_id)).collect();
     if !ids.is_empty() {
-        let command = if call.query.flag("wipe", false) {
+        let command = if wipe {
             tracing::info!(instances = ?ids, "wiping instances and their volumes");
             Command::Wipe { ids }
         } else {

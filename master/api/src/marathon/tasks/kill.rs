@@ -11,6 +11,7 @@ use axum::body::Body;
 use bramble_core::command::{AppChange, Command, Rejection};
 use bramble_core::model::{App, AppId, Goal, Instance, InstanceId, State, Task, TaskId};
 use bramble_core::scaling::is_preemptible;
+use bramble_protocol::operations as op;
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::rest::task::{OneTask, TaskJson, TaskList};
 use http::StatusCode;
@@ -27,19 +28,22 @@ struct KillOptions {
 }
 
 impl KillOptions {
-    fn of(call: &RequestContext) -> Result<KillOptions, ApiError> {
-        let flag = |name| call.query.flag(name, false);
-        if flag("scale") && flag("wipe") {
+    fn checked(self) -> Result<Self, ApiError> {
+        if self.scale && self.wipe {
             return Err(ApiError::ScaleAndWipe);
         }
-        Ok(KillOptions { scale: flag("scale"), wipe: flag("wipe"), force: flag("force") })
+        Ok(self)
     }
 }
 
 /// `DELETE /v2/apps/{id}/tasks`.
-pub(crate) async fn kill_of_app(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
-    let options = KillOptions::of(call)?;
-    let host = call.query.get("host").filter(|host| *host != "*");
+pub(crate) async fn kill_of_app(
+    call: &RequestContext,
+    id: &AppId,
+    op: &op::KillAppTasks,
+) -> Result<Reply, ApiError> {
+    let options = KillOptions { scale: op.scale, wipe: op.wipe, force: op.force }.checked()?;
+    let host = op.host.as_deref().filter(|host| *host != "*");
     let targets = call.api().store.read(|state| {
         if state.app(id).is_none() {
             return Err(ApiError::AppUnknown(id.clone()));
@@ -71,9 +75,10 @@ pub(crate) async fn kill_of_app(call: &RequestContext, id: &AppId) -> Result<Rep
 pub(crate) async fn kill_one(
     call: &RequestContext,
     id: &AppId,
-    task: &str,
+    op: &op::KillTask,
 ) -> Result<Reply, ApiError> {
-    let options = KillOptions::of(call)?;
+    let task = op.task.as_str();
+    let options = KillOptions { scale: op.scale, wipe: op.wipe, force: op.force }.checked()?;
     let targets = call.api().store.read(|state| {
         if state.app(id).is_none() {
             return Err(ApiError::AppUnknown(id.clone()));
@@ -91,8 +96,12 @@ pub(crate) async fn kill_one(
 }
 
 /// `POST /v2/tasks/delete`.
-pub(crate) async fn delete(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
-    let options = KillOptions::of(call)?;
+pub(crate) async fn delete(
+    call: &RequestContext,
+    op: &op::KillTasks,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let options = KillOptions { scale: op.scale, wipe: op.wipe, force: op.force }.checked()?;
     let ids = task_ids(&body::json(&call.headers, body).await?)?;
     let targets =
         call.api().store.read(|state| KillTargets::choose(state, |_, task| ids.contains(&task.id)));

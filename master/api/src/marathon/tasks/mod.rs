@@ -10,26 +10,40 @@ use crate::error::ApiError;
 use crate::transport::accept::{self, JSON, TEXT};
 use crate::transport::reply::{self, Reply};
 use bramble_core::model::{AppId, Instance, ROLE_ANY, State, Task, TaskState};
+use bramble_protocol::operations as op;
 use bramble_protocol::rest::task::{self as rest, TaskJson, TaskList};
 use http::StatusCode;
 
 /// Lists the tasks of all apps.
-pub(crate) fn all(call: &RequestContext) -> Result<Reply, ApiError> {
-    list(call, &Scope::All)
+pub(crate) fn all(call: &RequestContext, op: op::ListTasks) -> Result<Reply, ApiError> {
+    list(call, &Scope::All, &[op.status, op.statuses].concat(), &op.container_networks)
 }
 
 /// Lists the tasks of one app.
-pub(crate) fn of_app(call: &RequestContext, id: AppId) -> Result<Reply, ApiError> {
-    list(call, &Scope::App(id))
+pub(crate) fn of_app(
+    call: &RequestContext,
+    id: AppId,
+    op: op::ListAppTasks,
+) -> Result<Reply, ApiError> {
+    list(call, &Scope::App(id), &[op.status, op.statuses].concat(), &op.container_networks)
 }
 
 /// Lists the tasks of all apps in a group.
-pub(crate) fn below(call: &RequestContext, prefix: String) -> Result<Reply, ApiError> {
-    list(call, &Scope::Below(prefix))
+pub(crate) fn below(
+    call: &RequestContext,
+    prefix: String,
+    op: op::ListGroupTasks,
+) -> Result<Reply, ApiError> {
+    list(call, &Scope::Below(prefix), &[op.status, op.statuses].concat(), &op.container_networks)
 }
 
 /// Responds with a task list in the format that the client prefers.
-fn list(call: &RequestContext, scope: &Scope) -> Result<Reply, ApiError> {
+fn list(
+    call: &RequestContext,
+    scope: &Scope,
+    statuses: &[String],
+    networks: &[String],
+) -> Result<Reply, ApiError> {
     let media_type =
         accept::negotiate(&call.headers, &[JSON, TEXT]).ok_or(ApiError::NotAcceptable)?;
     let store = &call.api().store;
@@ -38,12 +52,12 @@ fn list(call: &RequestContext, scope: &Scope) -> Result<Reply, ApiError> {
             scope.check(state)?;
             let apps =
                 state.only_apps().map(|r| r.app.as_ref()).filter(|app| scope.contains(&app.id));
-            let networks: Vec<&str> = call.query.all("containerNetworks").collect();
+            let networks: Vec<&str> = networks.iter().map(String::as_str).collect();
             Ok::<_, ApiError>(text::list(state, apps, &networks))
         })?;
         return Ok(reply::typed(StatusCode::OK, TEXT, text));
     }
-    let state_filter = states(call);
+    let state_filter = states(statuses);
     let tasks = store.read(|state| {
         scope.check(state)?;
         let matching = active(state).filter(|(instance, task)| {
@@ -87,12 +101,8 @@ impl Scope {
 }
 
 /// Parses the `status` filter. Invalid values are ignored.
-fn states(call: &RequestContext) -> Option<impl Fn(TaskState) -> bool + use<>> {
-    let is_requested = |name: &str| {
-        ["status", "status[]"]
-            .iter()
-            .any(|key| call.query.all(key).any(|value| value.eq_ignore_ascii_case(name)))
-    };
+fn states(statuses: &[String]) -> Option<impl Fn(TaskState) -> bool + use<>> {
+    let is_requested = |name: &str| statuses.iter().any(|value| value.eq_ignore_ascii_case(name));
     let (running, staging) = (is_requested("running"), is_requested("staging"));
     (running || staging).then_some(move |state| match state {
         TaskState::Running => running,

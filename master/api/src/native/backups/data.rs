@@ -3,8 +3,8 @@
 use super::{FrameSender, check_host_path, leader, resolve_options, respond_with_frames};
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::native::{agents, open, parse, stream_permit, volumes::upload};
-use crate::transport::reply::{self, Reply};
+use crate::native::{parse, stream_permit, volumes::upload};
+use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_core::backup::plan_backup;
 use bramble_core::model::{BackupOptions, HostDirectory};
@@ -13,11 +13,11 @@ use bramble_master::backup::{Destination, FullBackup, PathRestore};
 use bramble_master::leader::{Directory, Leader};
 use bramble_master::streams::AgentStream;
 use bramble_protocol::backup::{BackupFrame, BackupItem};
-use bramble_protocol::message::StreamRequest;
+use bramble_protocol::native::RestoredPath;
 use bramble_protocol::operations as op;
+use bramble_protocol::operations::content::Binary;
 use bramble_protocol::volume::VolumeRequest;
 use futures_util::TryStreamExt;
-use http::StatusCode;
 
 struct ClientDestination<'a> {
     leader: &'a Leader,
@@ -55,29 +55,17 @@ impl Destination for ClientDestination<'_> {
 pub(crate) async fn send_data(
     call: &RequestContext,
     body: Body,
-    allows_partial: bool,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<Binary>, ApiError> {
     let (leader, options): (_, BackupOptions) = (leader(call)?, parse(call, body).await?);
     let options = leader.store.read(|state| resolve_options(state, options))?;
     let plan =
         leader.store.read(|state| plan_backup(state, &options)).map_err(FullBackupError::from)?;
-    if let Some((planned, error)) = plan.unavailable.first().filter(|_| !allows_partial) {
-        return Err(ApiError::Volume(format!(
-            "cannot back up {}: {error}, or use --exclude",
-            planned.item
-        )));
-    }
     respond_with_frames(call, |frames| async move {
         let (activity, started_at) =
             (leader.leader_state.backup.begin().ok_or(FullBackupError::Busy)?, leader.store.date());
         let destination = &mut ClientDestination { leader: &leader, frames };
-        let backup = FullBackup {
-            leader: &leader,
-            activity: &activity,
-            destination,
-            allows_partial,
-            failures: Vec::new(),
-        };
+        let backup =
+            FullBackup { leader: &leader, activity: &activity, destination, failures: Vec::new() };
         backup.run(&plan, &options, started_at).await
     })
 }
@@ -86,7 +74,7 @@ pub(crate) async fn replace_path(
     call: &RequestContext,
     body: Body,
     op::ReplacePath { node, path }: op::ReplacePath,
-) -> Result<Reply, ApiError> {
+) -> Result<RestoredPath, ApiError> {
     check_host_path(&path)?;
     let (leader, _permit) = (leader(call)?, stream_permit(&call.shared)?);
     let restore = PathRestore::begin(&leader, HostDirectory { node, path }).await?;
@@ -95,21 +83,5 @@ pub(crate) async fn replace_path(
         .await
         .map_err(FullBackupError::from)?;
     upload(stream, body.into_data_stream().map_err(|_| ApiError::BodyTruncated)).await?;
-    Ok(reply::json(StatusCode::OK, &restore.finish().await?))
-}
-
-pub(crate) async fn import_directory(
-    call: &RequestContext,
-    body: Body,
-    op::RestoreDirectory { agent, path }: &op::RestoreDirectory,
-) -> Result<Reply, ApiError> {
-    check_host_path(path)?;
-    let agent_id =
-        call.api().store.read(|state| agents::find(state, agent).map(|agent| agent.id.clone()))?;
-    let _permit = stream_permit(&call.shared)?;
-    let request =
-        StreamRequest::HostDirectory { path: path.into(), request: Some(VolumeRequest::Import) };
-    let stream = open(call.api(), &agent_id, request).await?;
-    upload(stream, body.into_data_stream().map_err(|_| ApiError::BodyTruncated)).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(restore.finish().await?)
 }

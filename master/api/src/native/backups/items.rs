@@ -6,10 +6,8 @@ use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
 use crate::native::{invalid, parse, stream_permit, volumes};
-use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::{BackupChange, Command, Rejection};
-use bramble_core::level;
 use bramble_core::model::{DataItem, Repository, State};
 use bramble_master::backup::{FullBackupError, offsite, record_saved};
 use bramble_master::propose::ProposeError;
@@ -17,7 +15,6 @@ use bramble_protocol::backup::{BackupItem, StoredBackup, backup_time, restic_hos
 use bramble_protocol::native::{
     DataItemList, DataItemView, ItemRestore, RestoredPath, SavedBackup,
 };
-use http::StatusCode;
 use std::time::Duration;
 
 pub(crate) fn data_items(state: &State) -> DataItemList {
@@ -42,20 +39,19 @@ pub(crate) fn data_items(state: &State) -> DataItemList {
     DataItemList { cluster, items: state.all_data_items().into_iter().map(view).collect() }
 }
 
-pub(crate) fn list_items(call: &RequestContext) -> Result<Reply, ApiError> {
-    Ok(reply::json(StatusCode::OK, &call.api().store.read(data_items)))
+pub(crate) fn list_items(call: &RequestContext) -> Result<DataItemList, ApiError> {
+    Ok(call.api().store.read(data_items))
 }
 
-pub(crate) async fn record_backup(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn record_backup(call: &RequestContext, body: Body) -> Result<(), ApiError> {
     let SavedBackup { id, directory, options, items } = parse(call, body).await?;
     let started_at = backup_time(&id)
         .ok_or_else(|| invalid("id", "must be the time at which the backup began"))?;
     record_saved(&leader(call)?, (started_at, directory), options, &items).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }
 
-pub(crate) async fn skip_restore(call: &RequestContext, item: DataItem) -> Result<Reply, ApiError> {
-    call.require_level(level::NODE_LOSS, "restores of single items")?;
+pub(crate) async fn skip_restore(call: &RequestContext, item: DataItem) -> Result<(), ApiError> {
     if !call.api().store.read(|state| state.item_record(&item).awaits_restore) {
         return Err(ApiError::Volume(format!("'{item}' does not wait for a restore")));
     }
@@ -64,7 +60,7 @@ pub(crate) async fn skip_restore(call: &RequestContext, item: DataItem) -> Resul
         volumes::prepare_import(call, &item.to_string(), None).await?;
     }
     change::commit(call, Command::ChangeBackups(BackupChange::Release(item))).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }
 
 fn repository(call: &RequestContext) -> Result<Repository, ApiError> {
@@ -90,10 +86,13 @@ pub(crate) async fn stored_backups(call: &RequestContext) -> Result<Vec<StoredBa
     Ok(all.into_iter().rev().filter(|backup| hosts.contains(&backup.host)).collect())
 }
 
-pub(crate) async fn restore_item(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn restore_item(
+    call: &RequestContext,
+    body: Body,
+) -> Result<RestoredPath, ApiError> {
     let ItemRestore { item, backup } = parse(call, body).await?;
     let mut restored = restore_items(call, vec![item], backup).await?;
-    Ok(reply::json(StatusCode::OK, &restored.pop().unwrap_or_default()))
+    Ok(restored.pop().unwrap_or_default())
 }
 
 /// Restores items from one backup, or each from its newest. It continues if the client disconnects.

@@ -7,7 +7,7 @@ mod restore;
 mod schedule;
 mod state;
 
-pub(crate) use data::{import_directory, replace_path, send_data};
+pub(crate) use data::{replace_path, send_data};
 pub(crate) use items::{
     data_items, list_items, record_backup, restore_item, restore_items, skip_restore,
     stored_backups,
@@ -22,15 +22,14 @@ pub(crate) use state::{backup, encrypted_backup, sealed_backup};
 use super::stream_permit;
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
+use crate::transport::response::Typed;
 use axum::body::Body;
-use bramble_core::level;
 use bramble_core::model::{BackupOptions, State};
 use bramble_master::backup::FullBackupError;
 use bramble_master::leader::Leader;
 use bramble_protocol::backup::{BackupContents, BackupFrame};
 use bramble_protocol::codec;
-use http::StatusCode;
+use bramble_protocol::operations::content::Binary;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -56,7 +55,7 @@ fn respond_with_frames<
 >(
     call: &RequestContext,
     work: impl FnOnce(FrameSender) -> F,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<Binary>, ApiError> {
     let (permit, stop) = (stream_permit(&call.shared)?, call.shared.shutdown.clone());
     let (sender, mut frames) = mpsc::channel(FRAMES_MAX);
     let work = work(FrameSender(sender.clone()));
@@ -72,11 +71,10 @@ fn respond_with_frames<
     let body = futures_util::stream::poll_fn(move |context| {
         frames.poll_recv(context).map(|frame| frame.map(|frame| codec::to_frame(&frame)))
     });
-    Ok(reply::typed(StatusCode::OK, "application/octet-stream", Body::from_stream(body)))
+    Ok(Typed::stream(Body::from_stream(body)))
 }
 
 fn leader(call: &RequestContext) -> Result<Leader, ApiError> {
-    call.require_level(level::FULL_BACKUP, "full backups")?;
     call.api().leader()
 }
 

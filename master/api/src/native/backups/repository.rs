@@ -3,8 +3,8 @@
 use super::{FrameSender, check_host_path, leader, respond_with_frames, schedule};
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::native::{agents, invalid, parse, volumes};
-use crate::transport::reply::Reply;
+use crate::native::{parse, volumes};
+use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_core::command::Rejection;
 use bramble_core::model::{HostDirectory, Repository};
@@ -15,6 +15,7 @@ use bramble_master::propose::ProposeError;
 use bramble_protocol::backup::{BackupContents, BackupFrame, BackupItem, RepositoryRequest};
 use bramble_protocol::native::{BackupSchedulePatch, RestoredPath, VolumeView};
 use bramble_protocol::operations as op;
+use bramble_protocol::operations::content::Binary;
 use serde::Serialize;
 
 /// `POST backups/repository?image=&memoryMib=`. The parameters apply to this request only.
@@ -22,11 +23,8 @@ pub(crate) async fn use_repository(
     call: &RequestContext,
     body: Body,
     op: op::UseBackupRepository,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<Binary>, ApiError> {
     let (leader, request) = (leader(call)?, parse(call, body).await?);
-    if op.memory_mib.is_none() && call.query.get("memoryMib").is_some() {
-        return Err(invalid("memoryMib", "must be a whole number"));
-    }
     let overrides = BackupSchedulePatch {
         image: op.image,
         memory_mib: op.memory_mib,
@@ -39,7 +37,7 @@ pub(crate) async fn use_repository(
     })?;
     let own_call = call.clone();
     respond_with_frames(call, |frames| async move {
-        serve(&own_call, &leader, &repository, (request, op.partial), &frames)
+        serve(&own_call, &leader, &repository, request, &frames)
             .await
             .map(|()| BackupContents::default())
     })
@@ -49,17 +47,12 @@ async fn serve(
     call: &RequestContext,
     leader: &Leader,
     repository: &Repository,
-    (request, with_partial): (RepositoryRequest, bool),
+    request: RepositoryRequest,
     frames: &FrameSender,
 ) -> Result<(), FullBackupError> {
     match request {
         RepositoryRequest::List => {
-            let mut backups = offsite::list(leader, repository).await?;
-            if !with_partial {
-                backups.retain(|backup| !backup.partial);
-                backups.iter_mut().for_each(|backup| backup.items.clear());
-            }
-            send_json(frames, backups).await
+            send_json(frames, offsite::list(leader, repository).await?).await
         }
         RepositoryRequest::Verify => offsite::verify_all(leader, repository).await,
         RepositoryRequest::ReplacePath { item, target } => {
@@ -73,17 +66,6 @@ async fn serve(
         }
         RepositoryRequest::RestoreVolume(item) => {
             send_json(frames, replace_volume(call, leader, repository, &item).await?).await
-        }
-        RepositoryRequest::RestoreDirectory { item, agent } => {
-            check_host_path(&item.name).map_err(describe)?;
-            let found = leader
-                .store
-                .read(|state| agents::find(state, &agent).map(|agent| agent.id.clone()));
-            let directory = Directory {
-                agent_id: found.map_err(describe)?,
-                source: DirectorySource::Host(item.name.clone()),
-            };
-            offsite::restore_directory(leader, repository, &item, &directory).await.map(drop)
         }
     }
 }

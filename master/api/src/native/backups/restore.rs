@@ -4,26 +4,22 @@ use super::leader;
 use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
-use crate::native::{query_agent, volumes::wait_for_first_agent};
+use crate::native::volumes::wait_for_first_agent;
 use crate::transport::body;
-use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::backup::{RestorePlan, RestoreRequest, plan_restore};
 use bramble_core::command::{BackupChange, Command, RestoredRecord};
-use bramble_core::level;
 use bramble_core::model::{DataItem, HostDirectory, ItemRecord, NodeRole, RestoreRecord, State};
 use bramble_io::backup::BACKUP_BYTES_MAX;
 use bramble_master::backup::FullBackupError;
 use bramble_master::backup::{SavedCluster, inspect_path, loaded_images};
 use bramble_master::leader::Leader;
-use bramble_protocol::backup::{BackupContents, ItemKind, PathStatus, backup_id};
-use bramble_protocol::message::StreamRequest;
+use bramble_protocol::backup::{ItemKind, PathStatus, backup_id};
 use bramble_protocol::native::RestoreView;
 use bramble_protocol::operations as op;
 use bramble_protocol::secret::Secret;
 use bramble_protocol::{FIRST_USER_CODE, codec};
 use futures_util::future::join_all;
-use http::StatusCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
@@ -37,16 +33,17 @@ pub(crate) async fn restore(
     call: &RequestContext,
     body: Body,
     op: &op::RestoreState,
-) -> Result<Reply, ApiError> {
+) -> Result<RestoreView, ApiError> {
     let leader = leader(call)?;
     let limit = usize::try_from(BACKUP_BYTES_MAX).unwrap_or(usize::MAX);
     let file = body::read_within(&call.headers, body, limit).await?;
     let decoded = tokio::task::spawn_blocking(move || SavedCluster::decode(&file)).await;
     let saved = decoded.map_err(FullBackupError::from).flatten();
-    let saved = saved.map_err(|error| ApiError::Argument(error.to_string()))?;
+    let mut saved = saved.map_err(|error| ApiError::Argument(error.to_string()))?;
     let request = request(&saved, &op.node)?;
     wait_for_first_agent(call).await;
     let current = leader.store.read(State::clone);
+    bramble_core::state_machine::migrate(&mut saved.state, current.level);
     if current.cluster.as_ref().is_some_and(|cluster| cluster.id == saved.cluster_id) {
         let message = "the backup is from this cluster. Restore it onto new nodes, or restore a part with --node, --project, --volume or --path";
         return Err(ApiError::Volume(message.into()));
@@ -54,12 +51,8 @@ pub(crate) async fn restore(
     let mut plan =
         plan_restore(&current, saved.state.clone(), &request).map_err(FullBackupError::from)?;
     check_old_masters(&saved).await?;
-    let paths_wait = op.wait_for_paths && current.all_nodes_support(level::NODE_LOSS);
-    let (pending_directories, missing) = if paths_wait {
-        await_directories(&leader, &current, &saved, &mut plan).await
-    } else {
-        vacant_directories(call, &saved.contents, &mut plan).await
-    };
+    let (pending_directories, missing) =
+        await_directories(&leader, &current, &saved, &mut plan).await;
     let view = RestoreView {
         resumed: current.restore.is_some(),
         has_apps: current.restore.as_ref().is_some_and(|restore| restore.has_all_records),
@@ -69,14 +62,13 @@ pub(crate) async fn restore(
         pending_volumes: plan.pending_volumes.clone(),
         pending_directories,
         missing,
-        paths_wait,
         has_schedule: saved.state.backups.is_some(),
         warnings: plan.warnings.clone(),
     };
     if !op.dry_run && !view.has_apps {
         commit(call, &leader, request.backup, plan, saved.secrets).await?;
     }
-    Ok(reply::json(StatusCode::OK, &view))
+    Ok(view)
 }
 
 fn request(saved: &SavedCluster, nodes: &[String]) -> Result<RestoreRequest, ApiError> {
@@ -180,38 +172,6 @@ async fn await_directories(
         }
     }
     (pending, refused)
-}
-
-/// For earlier clients and agents: returns the host directories that a restore can fill, and describes those that their nodes refuse.
-/// One that already has files gets a warning.
-async fn vacant_directories(
-    call: &RequestContext,
-    contents: &BackupContents,
-    plan: &mut RestorePlan,
-) -> (Vec<HostDirectory>, Vec<String>) {
-    let (mut vacant, mut refused, mut taken) = (Vec::new(), Vec::new(), BTreeSet::new());
-    for item in contents.items.iter().filter(|item| item.kind == ItemKind::HostDirectory) {
-        let Some(agent_id) = plan.nodes.get(&item.node) else { continue };
-        let node = call.api().store.read(|state| state.agent_name(agent_id));
-        let request = StreamRequest::HostDirectory { path: item.name.clone(), request: None };
-        match query_agent(call.api(), agent_id, request).await {
-            Ok(_) if !taken.insert((agent_id, &item.name)) => {
-                refused.push(format!(
-                    "{item} is not restored, because another one goes to the same path on {node}"
-                ));
-            }
-            Ok(true) => {
-                vacant.push(HostDirectory { node: item.node.clone(), path: item.name.clone() })
-            }
-            Ok(false) => plan
-                .warnings
-                .push(format!("{} on {node} already has files, which stay as they are", item.name)),
-            Err(error) => {
-                refused.push(format!("{item} is not restored to {node}: {}", error.message()))
-            }
-        }
-    }
-    (vacant, refused)
 }
 
 async fn commit(

@@ -6,7 +6,6 @@ use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
 use crate::native::{agents, invalid, parse};
-use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::backup::plan_backup;
 use bramble_core::command::{BackupChange, Command, Rejection};
@@ -21,7 +20,6 @@ use bramble_protocol::backup::SECRETS_PREFIX;
 use bramble_protocol::native::{BackupSchedulePatch, BackupScheduleView};
 use bramble_protocol::secret::Secret;
 use bramble_protocol::timestamp;
-use http::StatusCode;
 use std::collections::BTreeMap;
 
 const DEFAULT_SCHEDULE: &str = "0 3 * * *";
@@ -72,19 +70,19 @@ fn schedule_view(call: &RequestContext) -> Option<BackupScheduleView> {
     })
 }
 
-pub(crate) fn get_schedule(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) fn get_schedule(call: &RequestContext) -> Result<BackupScheduleView, ApiError> {
     let view = schedule_view(call).ok_or(ProposeError::Rejected(Rejection::NoBackupSchedule))?;
-    Ok(reply::json(StatusCode::OK, &view))
+    Ok(view)
 }
 
-pub(crate) async fn request_backup(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) async fn request_backup(call: &RequestContext) -> Result<BackupScheduleView, ApiError> {
     leader(call)?;
     change::commit(call, Command::ChangeBackups(BackupChange::Request)).await?;
     get_schedule(call)
 }
 
 /// `DELETE backups/schedule`. The repository is not changed.
-pub(crate) async fn remove_schedule(call: &RequestContext) -> Result<Reply, ApiError> {
+pub(crate) async fn remove_schedule(call: &RequestContext) -> Result<(), ApiError> {
     let (store, name) = (leader(call)?.store, JobName::new(BACKUP_JOB));
     change::commit(call, Command::ChangeBackups(BackupChange::Unschedule)).await?;
     if store.read(|state| state.jobs.contains_key(&name)) {
@@ -99,7 +97,7 @@ pub(crate) async fn remove_schedule(call: &RequestContext) -> Result<Reply, ApiE
             .collect::<Vec<_>>()
     });
     store_secrets(call, names.into_iter().map(|name| (name, String::new())).collect()).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }
 
 /// `PATCH backups/schedule?run=&forRestore=`. A restore never changes a schedule that can take backups.
@@ -108,7 +106,7 @@ pub(crate) async fn change_schedule(
     body: Body,
     for_restore: bool,
     run: bool,
-) -> Result<Reply, ApiError> {
+) -> Result<BackupScheduleView, ApiError> {
     let (store, mut patch): (_, BackupSchedulePatch) =
         (leader(call)?.store, parse(call, body).await?);
     let from_environment = patch.environment.remove(REPOSITORY);

@@ -3,29 +3,28 @@
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::native::parse;
-use crate::transport::reply::{self, Reply};
+use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_io::backup;
 use bramble_master::backup::BackupError;
 use bramble_protocol::native::BackupPassphrase;
+use bramble_protocol::operations::content::Binary;
 use bramble_protocol::secret::Secret;
-use http::StatusCode;
 
 /// Minimum passphrase length in characters.
 const PASSPHRASE_MIN: usize = 8;
 
 /// `GET backup`. The response contains every key unencrypted; the client encrypts it.
-pub(crate) async fn backup(call: &RequestContext) -> Result<Reply, ApiError> {
-    Ok(reply::typed(StatusCode::OK, "application/octet-stream", create(call, None).await?))
+pub(crate) async fn backup(call: &RequestContext) -> Result<Typed<Binary>, ApiError> {
+    Ok(Typed::stream(create(call, None).await?))
 }
 
-pub(crate) async fn sealed_backup(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+pub(crate) async fn sealed_backup(
+    call: &RequestContext,
+    body: Body,
+) -> Result<Typed<Binary>, ApiError> {
     let BackupPassphrase { passphrase } = parse(call, body).await?;
-    Ok(reply::typed(
-        StatusCode::OK,
-        "application/octet-stream",
-        encrypted_backup(call, &passphrase).await?,
-    ))
+    Ok(Typed::stream(encrypted_backup(call, &passphrase).await?))
 }
 
 pub(super) fn check_passphrase(passphrase: &str) -> Result<(), ApiError> {
@@ -57,9 +56,7 @@ async fn create(call: &RequestContext, passphrase: Option<Secret>) -> Result<Vec
         backup::seal(&plaintext, &passphrase).map_err(BackupError::File)
     };
     let export = tokio::task::spawn_blocking(export).await;
-    let failed = |error: &dyn std::error::Error| {
-        let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-        ApiError::Backup(format!("{error}{cause}"))
-    };
+    let failed =
+        |error: &dyn std::error::Error| ApiError::Backup(bramble_core::error_chain::chain(error));
     export.map_err(|e| failed(&e))?.map_err(|e| failed(&e))
 }

@@ -5,7 +5,6 @@ use super::{checks, group_of};
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::marathon::apps::replacements;
-use crate::transport::reply::{self, Reply};
 use crate::{admission, authorization, change};
 use bramble_core::command::{AppChange, Command, ProjectCommit};
 use bramble_core::model::{
@@ -21,7 +20,6 @@ use bramble_protocol::native::{
 use bramble_protocol::operations as op;
 use bramble_protocol::secret::Secret;
 use bramble_protocol::timestamp;
-use http::StatusCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -44,8 +42,8 @@ pub(crate) async fn apply(
     call: &RequestContext,
     op: op::ApplyProject,
     request: ProjectRequest,
-) -> Result<Reply, ApiError> {
-    let group = &group_of(call, &op.project)?;
+) -> Result<ProjectPlan, ApiError> {
+    let group = &group_of(&op.project);
     let deployment = Deployment {
         call,
         group,
@@ -55,7 +53,7 @@ pub(crate) async fn apply(
         force: op.force,
         dry_run: op.dry_run,
     };
-    Ok(reply::json(StatusCode::OK, &deployment.run().await?))
+    deployment.run().await
 }
 
 impl Deployment<'_> {

@@ -11,6 +11,7 @@ use bramble_core::command::{ProjectRejection, Rejection};
 use bramble_core::model::{
     App, AppId, BYTES_PER_MIB, Offer, RevisionCause, State, project_of_image, secret_name,
 };
+use bramble_core::remedy::Operation;
 use bramble_core::scheduler::{Unplaced, forecast_project, of_reachable_agents};
 use bramble_master::propose::ProposeError;
 use bramble_protocol::native::{PlannedAction, PlannedChange, ProjectPlan};
@@ -113,7 +114,8 @@ pub(super) fn plan(
             && deployment.restores.is_none()
             && app.tagged_images().any(is_held)
         {
-            plan.notes.push(format!("{0} keeps the image to which it was rolled back. `bramble app update {0}` tries the newer one again", app.id));
+            let update = Operation::UpdateApp { app: app.id.to_string() };
+            plan.notes.push(format!("{} keeps the image to which it was rolled back. `{update}` tries the newer one again", app.id));
         }
     }
     if !dangers.is_empty() && !request.options.unchecked {
@@ -203,12 +205,7 @@ fn explain(state: &State, unplaced: &Unplaced) -> String {
     nodes.sort_by_key(|(_, reasons)| reasons.len());
     let lines = nodes.iter().take(NODES_EXPLAINED_MAX).filter_map(|(agent, reasons)| {
         let reason = reasons.first()?;
-        Some(format!(
-            "; {}: {} ({})",
-            state.agent_name(agent),
-            reason.describe(),
-            reason.suggested_fix()
-        ))
+        Some(format!("; {}: {} ({})", state.agent_name(agent), reason.describe(), reason.remedy()))
     });
     format!("{} fits on no reachable node{}", unplaced.app_id, String::from_iter(lines))
 }
@@ -266,6 +263,7 @@ fn uncovered_data(state: &State, app: &App) -> Option<String> {
     })?;
     (is_running(state, app) && has_same_image && only_adds && old.policy().has_docker_lifecycle()).then(|| {
         let name = app.id.as_str().trim_start_matches('/');
-        format!("{name} runs without its image's volume at {path}, so its files there would be lost. Save them with `bramble cp {name}:{path} .`")
+        let save = Operation::CopyOut { app: name.into(), path: path.to_string() };
+format!("{name} runs without its image's volume at {path}, so its files there would be lost. Save them with `{save}`")
     })
 }

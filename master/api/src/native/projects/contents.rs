@@ -3,6 +3,7 @@
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use bramble_core::model::{App, AppId, GroupId, ProjectSpec, Revision, contents_secret};
+use bramble_core::stored_text::normalize_spaces;
 use bramble_protocol::native::{LocalFiles, ProjectSource};
 use bramble_protocol::rest::app::canonical;
 use bramble_protocol::secret::Secret;
@@ -24,6 +25,8 @@ pub(super) struct Contents {
     pub apps: BTreeMap<AppId, Value>,
     pub instances: BTreeMap<AppId, u32>,
     pub secrets: BTreeMap<String, Vec<u8>>,
+    /// False if a release up to 0.4.0 has stored the source.
+    pub is_verbatim: bool,
 }
 
 impl Contents {
@@ -41,7 +44,7 @@ impl Contents {
             return Ok(None);
         };
         serde_json::from_reader(BufReader::new(DeflateDecoder::new(stored.expose())))
-            .map(Some)
+            .map(|contents: Self| Some(contents.migrated()))
             .map_err(|_| {
                 ApiError::Project(format!(
                     "cannot read revision {number}. A newer version of bramble may have stored it"
@@ -49,12 +52,32 @@ impl Contents {
             })
     }
 
+    /// Revisions are encrypted, so the migration of the state cannot reach them.
+    fn migrated(mut self) -> Self {
+        if let Some(ProjectSource { files, compose_files, .. }) = &mut self.source
+            && !self.is_verbatim
+        {
+            for (path, text) in files {
+                // The Compose files themselves were not decoded again.
+                *text = if compose_files.contains(path) {
+                    text.trim_start_matches('\u{feff}').into()
+                } else {
+                    normalize_spaces(text)
+                };
+            }
+        }
+        self
+    }
+
     /// Returns `None` if the contents are too large.
     pub fn encode(&self) -> Option<Secret> {
         let mut compressed = Vec::new();
-        DeflateEncoder::new(&serde_json::to_vec(self).ok()?[..], Compression::default())
-            .read_to_end(&mut compressed)
-            .ok()?;
+        DeflateEncoder::new(
+            &serde_json::to_vec(&Self { is_verbatim: true, ..self.clone() }).ok()?[..],
+            Compression::default(),
+        )
+        .read_to_end(&mut compressed)
+        .ok()?;
         (compressed.len() <= COMPRESSED_BYTES_MAX).then(|| Secret::new(compressed))
     }
 

@@ -7,24 +7,26 @@ use crate::authorization;
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::native::{invalid, planning, volumes};
-use crate::transport::reply::{self, Reply};
 use bramble_compose::{
     Cluster, Identity, Input, Options, PathUse, Project, Request, TranslateError, load_stored,
     mounted_paths, plan, position, source_path,
 };
 use bramble_core::model::{AppId, GroupId, LocalPaths, RevisionCause, docker_project_name};
+use bramble_protocol::native::ProjectPlan;
 use bramble_protocol::native::{
     ProjectRequest, ProjectSource, SOURCE_BYTES_MAX, SourceEdit, StoredSource,
 };
 use bramble_protocol::operations as op;
-use http::StatusCode;
 use std::sync::Arc;
 
 const COMPOSE_FILE: &str = "compose.yaml";
 const NAME_BYTES_MAX: usize = 63;
 
-pub(crate) fn source(call: &RequestContext, op: &op::GetProjectSource) -> Result<Reply, ApiError> {
-    Ok(reply::json(StatusCode::OK, &stored(call, &group_of(call, &op.project)?, op.revision)?))
+pub(crate) fn source(
+    call: &RequestContext,
+    op: &op::GetProjectSource,
+) -> Result<StoredSource, ApiError> {
+    stored(call, &group_of(&op.project), op.revision)
 }
 
 fn stored(
@@ -67,8 +69,8 @@ pub(crate) async fn edit(
     call: &RequestContext,
     op: op::EditProject,
     edit: SourceEdit,
-) -> Result<Reply, ApiError> {
-    let group = &group_of(call, &op.project)?;
+) -> Result<ProjectPlan, ApiError> {
+    let group = &group_of(&op.project);
     let mut cluster = planning::cluster(call);
     let current = stored(call, group, None)?;
     check_name(&op.project, &edit, &current)?;
@@ -145,7 +147,7 @@ pub(crate) async fn edit(
     let mut plan = deployment.run().await.map_err(|error| of_service(error, request, &source))?;
     if !op.dry_run {
         for (name, volume) in &planned.resources.volumes {
-            match volume.request(name, Some(&identity), &cluster) {
+            match volume.request(name, Some(&identity)) {
                 Some(settings) if volume.exists => {
                     drop(volumes::update(call, name, settings).await?)
                 }
@@ -157,7 +159,7 @@ pub(crate) async fn edit(
     }
     plan.notes.extend(planned.notes);
     plan.warnings.extend(planned.warnings.into_iter().chain(notes));
-    Ok(reply::json(StatusCode::OK, &plan))
+    Ok(plan)
 }
 
 fn check_name(name: &str, edit: &SourceEdit, current: &StoredSource) -> Result<(), ApiError> {

@@ -15,20 +15,18 @@ use super::agents;
 use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
 use bramble_compose::project_id;
 use bramble_core::command::{Command, ProjectChange};
-use bramble_core::level;
+use bramble_core::model::ProjectSpec;
 use bramble_core::model::{GroupId, Revision, State};
+use bramble_core::state_machine::{inherited_defaults, local_paths_of};
 use bramble_protocol::native::{ProjectPatch, ProjectView, Projects, RevisionView};
 use bramble_protocol::timestamp;
-use http::StatusCode;
 use std::collections::BTreeSet;
 
 /// Returns the group of the project in a request's path.
-fn group_of(call: &RequestContext, name: &str) -> Result<GroupId, ApiError> {
-    call.require_level(level::PROJECTS, "stored projects")?;
-    Ok(GroupId::new(format!("/{}", project_id(name))))
+fn group_of(name: &str) -> GroupId {
+    GroupId::new(format!("/{}", project_id(name)))
 }
 
 fn name_of(group: &GroupId) -> &str {
@@ -48,7 +46,10 @@ pub(super) fn views(state: &State) -> Projects {
         (
             name_of(id).into(),
             ProjectView {
-                spec: record.spec.clone(),
+                spec: ProjectSpec {
+                    local_paths: local_paths_of(state, id, &record.spec),
+                    ..record.spec.clone()
+                },
                 revisions: record.revisions.iter().map(revision).collect(),
             },
         )
@@ -59,22 +60,25 @@ pub(super) fn views(state: &State) -> Projects {
         .filter(|id| id.segments().count() == 2)
         .filter_map(|id| GroupId::parent_of(id.as_str()));
     let groups = BTreeSet::from_iter(parents.chain(state.projects.keys().cloned()));
+    let inherited =
+        state.apps.iter().map(|(id, record)| (id.to_string(), inherited_defaults(state, record)));
     Projects {
-        supported: state.supports(level::PROJECTS),
+        supported: true,
+        inherited: inherited.filter(|(_, defaults)| !defaults.is_empty()).collect(),
         projects: projects.collect(),
         bases: groups.iter().map(|id| (name_of(id).into(), state.project_basis(id))).collect(),
     }
 }
 
-pub(crate) fn list(call: &RequestContext) -> Reply {
-    reply::json(StatusCode::OK, &call.api().store.read(views))
+pub(crate) fn list(call: &RequestContext) -> Projects {
+    call.api().store.read(views)
 }
 
 pub(crate) async fn patch(
     call: &RequestContext,
     name: &str,
     patch: ProjectPatch,
-) -> Result<Reply, ApiError> {
+) -> Result<(), ApiError> {
     let change = match patch {
         ProjectPatch::Move { home, unpin } => ProjectChange::Move {
             home: call
@@ -90,15 +94,11 @@ pub(crate) async fn patch(
     commit(call, name, change).await
 }
 
-pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<(), ApiError> {
     commit(call, name, ProjectChange::Remove).await
 }
 
-async fn commit(
-    call: &RequestContext,
-    name: &str,
-    change: ProjectChange,
-) -> Result<Reply, ApiError> {
-    change::commit(call, Command::ChangeProject { id: group_of(call, name)?, change }).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+async fn commit(call: &RequestContext, name: &str, change: ProjectChange) -> Result<(), ApiError> {
+    change::commit(call, Command::ChangeProject { id: group_of(name), change }).await?;
+    Ok(())
 }

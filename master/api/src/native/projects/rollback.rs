@@ -5,24 +5,24 @@ use super::contents::Contents;
 use super::{group_of, name_of};
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::transport::reply::{self, Reply};
 use bramble_compose::{follow_replaced_node, keep_persistent_volumes, was_rebuilt, writes_data_of};
 use bramble_core::command::{ProjectRejection, Rejection};
 use bramble_core::model::{
     AppId, GroupId, ProjectRecord, ProjectSpec, Revision, RevisionCause, State,
 };
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_master::propose::ProposeError;
+use bramble_protocol::native::ProjectPlan;
 use bramble_protocol::native::ProjectRequest;
 use bramble_protocol::operations as op;
 use bramble_protocol::rest::app::canonical;
-use http::StatusCode;
 use serde_json::{Value, json};
 
 pub(crate) async fn roll_back(
     call: &RequestContext,
     op: op::RollBackProject,
-) -> Result<Reply, ApiError> {
-    let group = &group_of(call, &op.project)?;
+) -> Result<ProjectPlan, ApiError> {
+    let group = &group_of(&op.project);
     let store = &call.api().store;
     let (record, basis) =
         store.read(|state| (state.projects.get(group).cloned(), state.project_basis(group)));
@@ -31,11 +31,14 @@ pub(crate) async fn roll_back(
     })?;
     let target = op.revision.map_or(record.rollback_target(), |number| record.revision(number));
     let Some((target, contents)) = target.zip(Contents::load(call, group, target)?) else {
-        return Err(ApiError::Project(format!(
-            "there is no such revision to roll back to. See `bramble compose -p {} history`. For a version from before the \
-             first revision, run `bramble app rollback APP`",
-            name_of(group)
-        )));
+        let of_app = Operation::RollBackApp { app: "APP".into(), version: None, force: false };
+        let remedy = Remedy::run(
+            "list the revisions",
+            Operation::ProjectHistory { project: name_of(group).into() },
+        )
+        .and_run("for a version from before the first one", of_app);
+        return Err(ApiError::Project("there is no such revision to roll back to".into())
+            .with_remedy(remedy));
     };
     if contents.spec.local_paths != record.spec.local_paths {
         return Err(ApiError::Project(format!(
@@ -74,7 +77,7 @@ pub(crate) async fn roll_back(
     };
     let mut plan = deployment.run().await?;
     plan.notes.push(format!("the project returns to revision {}", target.number));
-    Ok(reply::json(StatusCode::OK, &plan))
+    Ok(plan)
 }
 
 /// Finds a service whose data would get another image than the one that wrote it last. The service may be down,

@@ -2,27 +2,28 @@
 
 use super::ownership::destination;
 use super::views::snapshot_view;
-use super::{commit, find, invalid, parse, respond, view_of, wait_for_first_agent};
+use super::{commit, find, invalid, parse, view_of, wait_for_first_agent};
 use crate::authorization::permit_name;
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::failures::volume_failure;
 use crate::native::{open, stream_permit};
-use crate::transport::reply::{self, Reply};
+use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_core::command::{Rejection, VolumeChange, VolumeRejection};
-use bramble_core::level;
 use bramble_core::model::{AgentId, OperationKind, Snapshot, SnapshotId, VolumeId, VolumeRecord};
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_core::volumes::{copies, report_of, snapshot_holder};
 use bramble_master::streams::AgentStream;
 use bramble_net::{end_data, read_chunked, write_chunked, write_data};
 use bramble_protocol::message::StreamRequest;
+use bramble_protocol::native::SnapshotView;
 use bramble_protocol::native::{VolumeAction, VolumeFiles, VolumeView};
+use bramble_protocol::operations::content::Tar;
 use bramble_protocol::timestamp;
 use bramble_protocol::volume::VolumeRequest;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
-use http::StatusCode;
 use std::io;
 
 /// A volume whose data the client may read and change.
@@ -86,12 +87,13 @@ pub(crate) async fn prepare_import(
     let Target { id, volume, .. } = Target::find(call, name)?;
     volume.check_idle().map_err(rejected)?;
     if volume.is_reverted {
+        let failover = Operation::FailOver { volume: name.to_string(), node: None, force: false };
         return Err(ApiError::Volume(format!(
-            "{name} went back in time, and its replica has newer data. Run `bramble volume failover {name}` first"
-        )));
+            "{name} went back in time, and its replica has newer data"
+        ))
+        .with_remedy(Remedy::run("first", failover)));
     }
     if call.api().leader_state().volumes.read(|reports| volume.has_lost_data(reports, &id)) {
-        call.require_level(level::NODE_LOSS, "imports into volumes whose data is missing")?;
         commit(call, VolumeChange::AwaitRestore { id: id.clone(), epoch: volume.epoch }).await?;
     }
     if let Some(owner) = volume.node {
@@ -157,10 +159,9 @@ impl<'a> Target<'a> {
         let (book, volume) = (&self.call.api().leader_state().volumes, (&self.id, &self.volume));
         let holder = book.read(|reports| snapshot_holder(reports, volume, snapshot).cloned());
         holder.ok_or_else(|| {
-            let name = &self.volume.name;
-            ApiError::Volume(format!(
-                "no connected node has snapshot {snapshot}. Run `bramble volume snapshots {name}`"
-            ))
+            let list = Operation::ListSnapshots { volume: self.volume.name.clone() };
+            ApiError::Volume(format!("no connected node has snapshot {snapshot}"))
+                .with_remedy(Remedy::run("list them", list))
         })
     }
 
@@ -176,12 +177,6 @@ impl<'a> Target<'a> {
 
     async fn open_files(&self, request: VolumeRequest) -> Result<AgentStream, ApiError> {
         let owner = self.owner()?;
-        if !self.call.api().store.read(|state| state.agent_supports(owner, level::DOCKER_LIFECYCLE))
-        {
-            return Err(ApiError::Volume(
-                "update bramble on the masters and on the volume's node first".into(),
-            ));
-        }
         self.open(owner, request).await
     }
 
@@ -216,8 +211,8 @@ impl<'a> Target<'a> {
             .ok_or_else(|| ApiError::Volume("the node stored nothing".into()))
     }
 
-    async fn begin_rollback(&self, snapshot: SnapshotId) -> Result<Reply, ApiError> {
-        Ok(reply::json(StatusCode::ACCEPTED, &begin_rollback(self.call, &self.id, snapshot).await?))
+    async fn begin_rollback(&self, snapshot: SnapshotId) -> Result<VolumeView, ApiError> {
+        begin_rollback(self.call, &self.id, snapshot).await
     }
 }
 
@@ -225,7 +220,7 @@ pub(crate) async fn export(
     call: &RequestContext,
     name: &str,
     snapshot: Option<&str>,
-) -> Result<Reply, ApiError> {
+) -> Result<Typed<Tar>, ApiError> {
     let snapshot = snapshot.map(snapshot_id).transpose()?;
     let (target, newest) = match Target::find(call, name) {
         // A user who is limited to groups does not see the records of other groups.
@@ -236,7 +231,7 @@ pub(crate) async fn export(
     };
     let archive = target.archive(snapshot.or(newest)).await?;
     let archive = archive.map_err(|error| io::Error::other(error.message()));
-    Ok(reply::typed(StatusCode::OK, "application/x-tar", Body::from_stream(archive)))
+    Ok(Typed::stream(Body::from_stream(archive)))
 }
 
 pub(crate) async fn import(
@@ -244,7 +239,7 @@ pub(crate) async fn import(
     name: &str,
     body: Body,
     node: Option<&str>,
-) -> Result<Reply, ApiError> {
+) -> Result<VolumeView, ApiError> {
     prepare_import(call, name, node).await?;
     let target = Target::find(call, name)?;
     let snapshot =
@@ -256,14 +251,14 @@ pub(crate) async fn inspect_files(
     call: &RequestContext,
     name: &str,
     body: Body,
-) -> Result<Reply, ApiError> {
+) -> Result<VolumeFiles, ApiError> {
     let (paths, target): (Vec<String>, _) = (parse(call, body).await?, Target::find(call, name)?);
     let mut stream = target.open_files(VolumeRequest::InspectFiles).await?;
     let _failure_ends_the_response = write_chunked(&mut stream.send, &paths).await;
     let found: Option<Result<VolumeFiles, String>> =
         read_chunked(&mut stream.receive).await.ok().flatten();
     let found = found.unwrap_or_else(|| Err("the connection to the node was lost".into()));
-    Ok(reply::json(StatusCode::OK, &found.map_err(ApiError::Volume)?))
+    found.map_err(ApiError::Volume)
 }
 
 /// `PUT volumes/{volume}/files?pause=`. The apps keep running until the node has the whole archive.
@@ -272,7 +267,7 @@ pub(crate) async fn update_files(
     name: &str,
     body: Body,
     pauses_apps: bool,
-) -> Result<Reply, ApiError> {
+) -> Result<VolumeView, ApiError> {
     let (target, leader) = (Target::find(call, name)?, call.api().leader()?);
     target.volume.check_idle().map_err(rejected)?;
     let _permit = stream_permit(&call.shared)?;
@@ -289,7 +284,7 @@ pub(crate) async fn update_files(
     if let Some(pause) = pause {
         pause.end().await;
     }
-    respond(call, StatusCode::OK, &target.id)
+    view_of(call, &target.id)
 }
 
 /// `POST volumes/{volume}/rollback`. A snapshot on another node is copied to the owner first.
@@ -297,7 +292,7 @@ pub(crate) async fn roll_back(
     call: &RequestContext,
     name: &str,
     body: Body,
-) -> Result<Reply, ApiError> {
+) -> Result<VolumeView, ApiError> {
     let action: VolumeAction = parse(call, body).await?;
     let mut snapshot = snapshot_id(action.snapshot.as_deref().unwrap_or_default())?;
     let target = Target::find(call, name)?;
@@ -308,7 +303,10 @@ pub(crate) async fn roll_back(
     target.begin_rollback(snapshot).await
 }
 
-pub(crate) async fn take_snapshot(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn take_snapshot(
+    call: &RequestContext,
+    name: &str,
+) -> Result<SnapshotView, ApiError> {
     let target = Target::find(call, name)?;
     let mut stream = target.open(target.owner()?, VolumeRequest::TakeSnapshot).await?;
     let host =
@@ -318,14 +316,14 @@ pub(crate) async fn take_snapshot(call: &RequestContext, name: &str) -> Result<R
         .await
         .map_err(volume_failure)?
         .map(|snapshot| snapshot_view(snapshot, vec![host]));
-    Ok(reply::json(StatusCode::CREATED, &snapshot))
+    snapshot.ok_or_else(|| ApiError::Volume("the volume's node has taken no snapshot".into()))
 }
 
 pub(crate) async fn remove_snapshot(
     call: &RequestContext,
     name: &str,
     snapshot: &str,
-) -> Result<Reply, ApiError> {
+) -> Result<VolumeView, ApiError> {
     let (snapshot, target) = (snapshot_id(snapshot)?, Target::find(call, name)?);
     target.volume.check_idle().map_err(rejected)?;
     let request = VolumeRequest::RemoveSnapshot(snapshot);
@@ -335,5 +333,5 @@ pub(crate) async fn remove_snapshot(
         .outcome()
         .await
         .map_err(volume_failure)?;
-    respond(call, StatusCode::OK, &target.id)
+    view_of(call, &target.id)
 }

@@ -37,9 +37,7 @@ pub(super) async fn commit_with_size(
         ApiError::Volume(format!("cannot grow volume '{name}' on {node}: {reason}"))
     };
     let nodes = api.store.read(|state| {
-        api.leader_state()
-            .volumes
-            .read(|reports| nodes_to_grow(state, reports, (id, &volume), size_bytes))
+        api.leader_state().volumes.read(|reports| nodes_to_grow(state, reports, (id, &volume)))
     });
     let nodes = nodes.map_err(failed)?;
     // A copy cannot shrink either, so none grows unless all have room.

@@ -21,12 +21,9 @@ use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
 use crate::limits::AGENT_CONNECT_TIMEOUT;
-use crate::transport::reply::{self, Reply};
 use bramble_core::command::{Command, VolumeChange};
-use bramble_core::level;
 use bramble_core::model::{VolumeId, VolumeRecord};
 use bramble_protocol::native::{VolumeState, VolumeView};
-use http::StatusCode;
 
 /// Gives the first agent of a new cluster time to register, because a node serves its API before
 /// its own agent has a session.
@@ -42,19 +39,19 @@ pub(super) async fn wait_for_first_agent(call: &RequestContext) {
 
 /// `GET volumes`: the volumes in the cluster state, merged with those that connected agents find on
 /// disk.
-pub(crate) async fn list(call: &RequestContext, usage: bool) -> Result<Reply, ApiError> {
+pub(crate) async fn list(call: &RequestContext, usage: bool) -> Result<Vec<VolumeView>, ApiError> {
     let views =
         if usage { views(call).await } else { views::recorded(call, None).into_values().collect() };
-    Ok(reply::json(StatusCode::OK, &views))
+    Ok(views)
 }
 
 /// `GET volumes/{volume}?usage=`. Measuring the usage walks all files of the volume.
-pub(crate) async fn get(call: &RequestContext, name: &str, usage: bool) -> Result<Reply, ApiError> {
-    if usage {
-        Ok(reply::json(StatusCode::OK, &measured(call, name).await?))
-    } else {
-        respond(call, StatusCode::OK, &find(call, name)?.0)
-    }
+pub(crate) async fn get(
+    call: &RequestContext,
+    name: &str,
+    usage: bool,
+) -> Result<VolumeView, ApiError> {
+    if usage { Ok(measured(call, name).await?) } else { view_of(call, &find(call, name)?.0) }
 }
 
 /// Looks up any volume, even one without a record.
@@ -67,12 +64,7 @@ async fn measured(call: &RequestContext, name: &str) -> Result<VolumeView, ApiEr
     best.ok_or_else(|| ApiError::VolumeUnknown(name.into()))
 }
 
-pub(super) fn require_level(call: &RequestContext) -> Result<(), ApiError> {
-    call.require_level(level::VOLUMES, "these volume commands")
-}
-
 fn find(call: &RequestContext, name: &str) -> Result<(VolumeId, VolumeRecord), ApiError> {
-    require_level(call)?;
     let found = call
         .api()
         .store
@@ -90,10 +82,6 @@ fn find_to_change(call: &RequestContext, name: &str) -> Result<(VolumeId, Volume
 async fn commit(call: &RequestContext, change: VolumeChange) -> Result<(), ApiError> {
     tracing::info!(?change, "changing a volume");
     change::commit(call, Command::ChangeVolume(change)).await.map(drop)
-}
-
-fn respond(call: &RequestContext, status: StatusCode, id: &VolumeId) -> Result<Reply, ApiError> {
-    Ok(reply::json(status, &view_of(call, id)?))
 }
 
 fn view_of(call: &RequestContext, id: &VolumeId) -> Result<VolumeView, ApiError> {

@@ -1,18 +1,22 @@
 //! Moves volumes and fails them over.
 
-use super::{commit, find_to_change, parse, respond};
+use super::{commit, find_to_change, parse, view_of};
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::native::agents;
-use crate::transport::reply::Reply;
 use axum::body::Body;
 use bramble_core::command::VolumeChange;
 use bramble_core::model::{AgentId, OperationKind, State, VolumeId, VolumeOperation};
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_core::volumes::{
-    RemovalObstacle, best_destination, manual_failover, promotion_before_removal, removal_obstacle,
+    RemovalObstacle, best_destination, check_move, manual_failover, promotion_before_removal,
+    removal_obstacle,
 };
 use bramble_protocol::native::VolumeAction;
-use http::StatusCode;
+use bramble_protocol::native::VolumeView;
+use std::collections::BTreeSet;
+
+const REASONS_MAX: usize = 3;
 
 /// Returns the named node, or the best one for a volume.
 pub(super) fn destination(
@@ -23,7 +27,12 @@ pub(super) fn destination(
     match node {
         Some(node) => Ok(agents::find(state, node)?.id.clone()),
         None => best_destination(state, id).cloned().ok_or_else(|| {
-            ApiError::Volume("no node can take the volume. Name a node to see the reason".into())
+            let owner = state.volumes.get(id).and_then(|volume| volume.node.as_ref());
+            let others = state.agents.keys().filter(|node| Some(*node) != owner);
+            let reasons =
+                others.filter_map(|node| check_move(state, id, node).err()).take(REASONS_MAX);
+            let reasons = BTreeSet::from_iter(reasons.map(|reason| format!("; {reason}")));
+            ApiError::Volume(format!("no node can take the volume{}", String::from_iter(reasons)))
         }),
     }
 }
@@ -32,15 +41,15 @@ pub(crate) async fn move_to(
     call: &RequestContext,
     name: &str,
     body: Body,
-) -> Result<Reply, ApiError> {
+) -> Result<VolumeView, ApiError> {
     let (action, (id, _)): (VolumeAction, _) =
         (parse(call, body).await?, find_to_change(call, name)?);
     let to = call.api().store.read(|state| destination(state, &id, action.node.as_deref()))?;
     commit(call, VolumeChange::Begin { id: id.clone(), kind: OperationKind::Move { to } }).await?;
-    respond(call, StatusCode::ACCEPTED, &id)
+    view_of(call, &id)
 }
 
-pub(crate) async fn cancel(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn cancel(call: &RequestContext, name: &str) -> Result<VolumeView, ApiError> {
     let (id, volume) = find_to_change(call, name)?;
     let operation = volume.operation.filter(VolumeOperation::can_be_cancelled);
     let operation = operation.ok_or_else(|| {
@@ -48,14 +57,14 @@ pub(crate) async fn cancel(call: &RequestContext, name: &str) -> Result<Reply, A
     })?;
     let error = Some("a user cancelled it".into());
     commit(call, VolumeChange::End { operation: operation.id, error }).await?;
-    respond(call, StatusCode::OK, &id)
+    view_of(call, &id)
 }
 
 pub(crate) async fn fail_over(
     call: &RequestContext,
     name: &str,
     body: Body,
-) -> Result<Reply, ApiError> {
+) -> Result<VolumeView, ApiError> {
     let (action, (id, volume)): (VolumeAction, _) =
         (parse(call, body).await?, find_to_change(call, name)?);
     let change = call.api().store.read(|state| {
@@ -66,7 +75,7 @@ pub(crate) async fn fail_over(
             .map_err(ApiError::Volume)
     })?;
     commit(call, change).await?;
-    respond(call, StatusCode::OK, &id)
+    view_of(call, &id)
 }
 
 /// Prepares the removal of a node: each of its volumes goes to the best copy on another node.
@@ -96,7 +105,7 @@ pub(crate) async fn take_from(
     if let Some(refusal) = refusal
         && !force
     {
-        return Err(ApiError::Volume(refusal));
+        return Err(refusal);
     }
     if let Err(error) = bramble_master::image_copies::take_from(&call.api().leader()?, &owner).await
         && !force
@@ -116,26 +125,31 @@ pub(crate) async fn take_from(
     Ok(())
 }
 
-fn describe_obstacle(node: &str, obstacle: RemovalObstacle<'_>) -> String {
-    match obstacle {
-        RemovalObstacle::Unmoved { volumes } => format!(
-            "{node} has writes that the other copies of {} may lack. Move them first with `bramble node drain \
-             {node} --wait`, or give those writes up with `bramble node rm {node} --force`",
-            volumes.join(", ")
+fn describe_obstacle(node: &str, obstacle: RemovalObstacle<'_>) -> ApiError {
+    let drain = Operation::Drain { node: node.into(), move_volumes: false, wait: true };
+    let force = Operation::RemoveNode { node: node.into(), force: true };
+    let (problem, remedy) = match obstacle {
+        RemovalObstacle::Unmoved { volumes } => (
+            format!("{node} has writes that the other copies of {} may lack", volumes.join(", ")),
+            Remedy::run("move them first", drain).and_run("or give those writes up", force),
         ),
-        RemovalObstacle::Leaving { volume } => format!(
-            "volume {volume} has not finished moving off {node}. Wait with `bramble node drain {node} --wait`, or give \
-             its data up with `bramble node rm {node} --force`"
+        RemovalObstacle::Leaving { volume } => (
+            format!("volume {volume} has not finished moving off {node}"),
+            Remedy::run("wait for it", drain).and_run("or give its data up", force),
         ),
-        RemovalObstacle::Unproven { volume } => format!(
-            "{node} has the original of volume {volume}, and is still comparing it with the copy that was moved. Try \
-             again later, or run `bramble node rm {node}`, which waits for the result"
+        RemovalObstacle::Unproven { volume } => (
+            format!(
+                "{node} has the original of volume {volume}, and is still comparing it with the copy that was moved"
+            ),
+            Remedy::run("try again later, or wait for the result", Operation::remove_node(node)),
         ),
-        RemovalObstacle::Diverged { volume, snapshot } => format!(
-            "only {node} has the diverged snapshot {snapshot}, with data that volume {volume} lacks. The live data may be \
-             incomplete or damaged: compare it with `bramble volume export {volume} --snapshot {snapshot}`, and if \
-             necessary run `bramble volume rollback {volume} {snapshot}`. Then run `bramble volume rm {volume} \
-             --snapshot {snapshot}`"
+        RemovalObstacle::Diverged { volume, snapshot } => (
+            format!(
+                "only {node} has the diverged snapshot {snapshot}, with data that volume {volume} lacks. The live \
+                 data may be incomplete or damaged"
+            ),
+            Remedy::settle_divergence(volume, snapshot),
         ),
-    }
+    };
+    ApiError::Volume(problem).with_remedy(remedy)
 }

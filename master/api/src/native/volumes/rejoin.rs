@@ -5,6 +5,7 @@ use crate::error::ApiError;
 use crate::limits::AGENT_TIMEOUT;
 use crate::native::query_agent;
 use bramble_core::model::{AgentId, State, VolumeId, VolumeReports};
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_core::volumes::{rejoined_owner, report_of};
 use bramble_protocol::message::{StreamRequest, VolumeSummary};
 
@@ -32,10 +33,12 @@ pub(super) async fn await_successor(call: &RequestContext, old: &AgentId) -> Res
         return Ok(());
     }
     let unreported = || {
+        let remedy = Remedy::outside("try again when it is connected")
+            .and_run("if it is lost too, first", Operation::remove_node(&new));
         ApiError::Volume(format!(
-            "a newer node named {name} may have the volumes of this one, but has not reported them. Try again when \
-             it is connected. If it is lost too, first run `bramble node rm {new}`"
+            "a newer node named {name} may have the volumes of this one, but has not reported them"
         ))
+        .with_remedy(remedy)
     };
     // A missing report can mean an empty disk, or a session that has only just begun.
     let listed = query_agent::<Vec<VolumeSummary>>(api, &new, StreamRequest::ListVolumes).await;
@@ -67,8 +70,7 @@ pub(crate) async fn require_lost_disk(
         })
     });
     holder.map_or(Ok(()), |host| {
-        Err(ApiError::Volume(format!(
-            "the disk is not lost: {host} has joined with it. To continue with its volumes, run `bramble node rm {old}`"
-        )))
+        Err(ApiError::Volume(format!("the disk is not lost: {host} has joined with it"))
+            .with_remedy(Remedy::run("to continue with its volumes", Operation::remove_node(old))))
     })
 }

@@ -1,12 +1,11 @@
 //! Creates, changes and removes volumes.
 
 use super::growth::commit_with_size;
-use super::{commit, find, find_to_change, invalid, measured, require_level, respond};
+use super::{commit, find, find_to_change, invalid, measured, view_of};
 use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
 use crate::native::agents;
-use crate::transport::reply::{self, Reply};
 use bramble_core::command::{Command, NewVolume, Rejection, VolumeChange};
 use bramble_core::model::{
     AgentId, BYTES_PER_MIB, REPLICATED_BYTES_MIN, Replication, ReplicationOptions, State, VolumeId,
@@ -16,8 +15,8 @@ use bramble_core::units::{parse_duration, parse_size};
 use bramble_core::validate::id_violations;
 use bramble_core::volumes::copies;
 use bramble_master::propose::ProposeError;
+use bramble_protocol::native::VolumeView;
 use bramble_protocol::native::{VolumeSettings, VolumeState};
-use http::StatusCode;
 
 /// Maximum size of a volume's label keys and values together, and of its seed's name.
 const LABEL_BYTES_MAX: usize = 4096;
@@ -81,7 +80,7 @@ fn check_btrfs(state: &State) -> Result<(), ApiError> {
 pub(crate) async fn create(
     call: &RequestContext,
     settings: VolumeSettings,
-) -> Result<Reply, ApiError> {
+) -> Result<VolumeView, ApiError> {
     let name = settings.name.clone().unwrap_or_default();
     volume_name_error(&name).map_or(Ok(()), |error| Err(invalid("name", error)))?;
     let label_bytes: usize =
@@ -96,7 +95,6 @@ pub(crate) async fn create(
     if let Some(message) = id_violations(&scope).into_iter().find(|_| scope != "/") {
         return Err(invalid("group", message));
     }
-    require_level(call)?;
     if settings.node.is_some() {
         super::wait_for_first_agent(call).await;
     }
@@ -136,14 +134,14 @@ pub(crate) async fn create(
         Some(id) => commit_with_size(call, &id, size_bytes, change).await?,
         None => commit(call, change).await?,
     }
-    respond(call, StatusCode::CREATED, &find(call, &name)?.0)
+    view_of(call, &find(call, &name)?.0)
 }
 
 pub(crate) async fn update(
     call: &RequestContext,
     name: &str,
     settings: VolumeSettings,
-) -> Result<Reply, ApiError> {
+) -> Result<VolumeView, ApiError> {
     let VolumeSettings { node, group, from, seed, .. } = &settings;
     let fixed = [
         ("name", &settings.name),
@@ -163,7 +161,7 @@ pub(crate) async fn update(
         let change = VolumeChange::Update { id: id.clone(), size_bytes, replication };
         commit_with_size(call, &id, size_bytes, change).await?;
     }
-    respond(call, StatusCode::OK, &id)
+    view_of(call, &id)
 }
 
 /// `DELETE volumes/{volume}?force=`: removes an unused volume, and responds with it.
@@ -171,7 +169,7 @@ pub(crate) async fn remove(
     call: &RequestContext,
     name: &str,
     force: bool,
-) -> Result<Reply, ApiError> {
+) -> Result<VolumeView, ApiError> {
     let volume = measured(call, name).await?;
     let (agent_id, id) = (AgentId::new(volume.agent_id.clone()), VolumeId::new(&volume.id));
     // Only data that is out of reach may be taken away from running apps.
@@ -192,5 +190,5 @@ pub(crate) async fn remove(
         tracing::info!(volume_id = %id, %agent_id, "releasing volume");
         change::commit(call, Command::ReleaseVolume { agent_id, id }).await?;
     }
-    Ok(reply::json(StatusCode::OK, &volume))
+    Ok(volume)
 }

@@ -3,7 +3,7 @@
 use crate::call::RequestContext;
 use crate::native::query_agent;
 use bramble_core::alerts::{Alert, AlertKind, VolumeFacts, degradation};
-use bramble_core::level;
+use bramble_core::level::Gate;
 use bramble_core::model::{
     AgentId, AppId, ReplicaState, Reservation, ReservedNode, Snapshot, State, Time, VolumeId,
     VolumeRecord, VolumeReports, newest_copy,
@@ -199,7 +199,7 @@ impl Context<'_> {
             Some(ReplicaState::Stale) => "stale",
             Some(ReplicaState::Former) | None => "former",
         };
-        let compares = |node| self.state.agent_supports(node, level::COMPARED_COPIES);
+        let compares = |node| self.state.agent_supports(node, Gate::ComparedCopies);
         let both_compare = compares(agent_id) && volume.node.iter().all(compares);
         ReplicaView {
             agent_id: agent_id.to_string(),

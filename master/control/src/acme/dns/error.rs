@@ -2,6 +2,7 @@
 
 use crate::propose::ProposeError;
 use crate::vault::VaultError;
+use bramble_core::remedy::Operation;
 use bramble_io::ResolveError;
 use bramble_protocol::ACME_DNS;
 use hickory_proto::ProtoError;
@@ -62,6 +63,6 @@ pub(in crate::acme) enum DnsError {
     JobRejected { job: String, cause: ProposeError },
     #[error("the job {0} did not start")]
     JobNotStarted(String),
-    #[error("the job {job} failed: {reason}; see `bramble job logs {job}`")]
+    #[error("the job {job} failed: {reason}; see `{}`", Operation::JobLogs { job: job.clone(), follow: false })]
     JobFailed { job: String, reason: String },
 }

@@ -10,7 +10,6 @@ use crate::backup::full::{Destination, Part};
 use crate::leader::{Directory, Leader};
 use crate::streams::AgentStream;
 use bramble_core::backup::CopyMethod;
-use bramble_core::level;
 use bramble_core::model::{AgentId, Repository};
 use bramble_protocol::backup::{BackupItem, ItemKind, STATE_FILE};
 use bramble_protocol::message::StreamRequest;
@@ -90,10 +89,6 @@ impl<'a> ResticDestination<'a> {
         }
     }
 
-    fn is_current(&self, agent_id: &AgentId) -> bool {
-        self.leader.store.read(|state| state.agent_supports(agent_id, level::NODE_LOSS))
-    }
-
     /// A task on another node cannot reach a local repository.
     fn needs_archive(&self, item: &BackupItem) -> bool {
         self.repository.node.as_ref().is_some_and(|node| *node != item.node)
@@ -117,7 +112,7 @@ impl<'a> ResticDestination<'a> {
             });
         }
         self.end_session().await;
-        if self.is_current(agent_id) && !self.caches.contains_key(agent_id) {
+        if !self.caches.contains_key(agent_id) {
             let cache =
                 Loan::accept(self.leader.open(agent_id, StreamRequest::LendScratch).await?).await?;
             self.caches.insert(agent_id.clone(), cache);
@@ -258,9 +253,6 @@ impl Destination for ResticDestination<'_> {
         }
         for (item, directory) in parts {
             let copy = async {
-                if !self.is_current(&directory.agent_id) {
-                    return Err(FullBackupError::OldNode(item.node.clone()));
-                }
                 Loan::accept(self.leader.open_directory(directory, VolumeRequest::LendCopy).await?)
                     .await
             };

@@ -118,7 +118,6 @@ impl Run<'_> {
             leader,
             activity,
             destination: &mut self.destination,
-            allows_partial: true,
             failures: Vec::new(),
         };
         let mut contents = backup.run(&plan, options, started_at).await?;

@@ -6,7 +6,6 @@ use super::session::Session;
 use crate::backup::FullBackupError;
 use crate::leader::Leader;
 use bramble_core::command::{BackupChange, Command};
-use bramble_core::level;
 use bramble_core::model::{Repository, Verification};
 use serde::Deserialize;
 
@@ -95,10 +94,8 @@ fn truncation(snapshots: &[ResticSnapshot]) -> Option<String> {
 }
 
 async fn record(leader: &Leader, damage: Option<String>) -> Result<(), FullBackupError> {
-    if leader.store.read(|state| state.supports(level::NODE_LOSS)) {
-        let result = Verification { count: recorded(leader).count + 1, damage: damage.clone() };
-        leader.commit(Command::ChangeBackups(BackupChange::Verified(result))).await?;
-    }
+    let result = Verification { count: recorded(leader).count + 1, damage: damage.clone() };
+    leader.commit(Command::ChangeBackups(BackupChange::Verified(result))).await?;
     damage.map_or(Ok(()), |damage| Err(FullBackupError::Damaged(damage)))
 }
 

@@ -261,6 +261,33 @@ async fn a_snapshot_is_restored_as_another_voter() {
 }
 
 #[tokio::test]
+async fn a_leader_migrates_an_old_state_before_it_serves_unless_its_image_may_fall_back() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let open = |may_migrate| {
+        open_voter(ConsensusConfig { may_migrate, ..config(dir.path(), 1) }, Arc::new(NoPeers))
+    };
+    let (old, _store) = open(true).await;
+    old.bootstrap().await.expect("bootstraps");
+    old.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("becomes the leader");
+    for command in [Command::RaiseLevel { level: 7 }, bootstrap_command()] {
+        propose(&old, command).await.expect("commits");
+    }
+    old.shutdown().await;
+    drop(old);
+
+    let (unconfirmed, store) = open(false).await;
+    assert!(unconfirmed.failed().await.contains("Update the node to 0.4.0 first"));
+    assert_eq!((store.read(|state| state.level), unconfirmed.is_leader()), (7, false));
+    unconfirmed.shutdown().await;
+    drop(unconfirmed);
+
+    let (voter, store) = open(true).await;
+    voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("becomes the leader");
+    assert_eq!(store.read(|state| state.level), level::PREVIOUS_LEVEL);
+    voter.shutdown().await;
+}
+
+#[tokio::test]
 async fn a_restore_keeps_keys_and_does_not_reuse_their_indexes() {
     let dir = tempfile::tempdir().expect("a directory");
     let (old, _store) = open_voter(config(&dir.path().join("old"), 1), Arc::new(NoPeers)).await;
@@ -269,9 +296,7 @@ async fn a_restore_keeps_keys_and_does_not_reuse_their_indexes() {
     let operation = KeyOperation::Put(<_>::default());
     let write = KeyWrite { key: "/a".into(), operation, condition: <_>::default() };
     let write = Command::Kv(KvCommand::Write { space: SpaceId::Host, write });
-    for command in
-        [bootstrap_command(), Command::RaiseLevel { level: level::KV.first_level() }, write]
-    {
+    for command in [bootstrap_command(), Command::RaiseLevel { level: level::LEVEL }, write] {
         propose(&old, command).await.expect("commits");
     }
     let backup = old.state_snapshot().expect("a snapshot");

@@ -76,11 +76,7 @@ fn check(
 }
 
 fn launch(task: &Value) -> Result<TaskLaunch, String> {
-    launch_at(level::LEVEL, task)
-}
-
-fn launch_at(level: u32, task: &Value) -> Result<TaskLaunch, String> {
-    let state = State { level, ..State::default() };
+    let state = State { level: bramble_core::level::LEVEL, ..State::default() };
     let resources = Resources { cpus_milli: 4000, mem_bytes: 1 << 30, ..Resources::default() };
     let mut offer =
         OpenOffer::new(FrameworkId::new("f"), "*", &AgentId::new("a"), resources, Time(0));
@@ -182,16 +178,4 @@ fn a_message_without_content_is_absent() {
 fn a_command_check_keeps_its_arguments_and_variables() {
     let line = launch(&tasks()[2]).unwrap().app.health_checks[0].command.clone();
     assert_eq!(line.unwrap(), r"export 'A=it'\''s'; '/bin/test' '-d' '/a b'");
-}
-
-#[test]
-fn an_executor_gets_its_own_endpoint_only_once_no_node_can_be_downgraded() {
-    let executor = json!({"executor_id": {"value": "e"}, "command": {"value": "true"}});
-    let task = task(json!({"command": null, "executor": executor}));
-    let has_endpoint =
-        |level| launch_at(level, &task).unwrap().app.env.contains_key(OWN_ENDPOINT_VARIABLE);
-    assert!(
-        has_endpoint(level::FRAMEWORK_RESULTS.first_level())
-            && !has_endpoint(level::FRAMEWORK_RESULTS.first_level() - 1)
-    );
 }

@@ -152,7 +152,7 @@ impl Operator {
         if volume.format == VolumeFormat::Btrfs {
             let nodes = self.read(|state, reports| {
                 check_volume_change(state, &change).ok()?;
-                nodes_to_grow(state, reports, target, size_bytes).ok()
+                nodes_to_grow(state, reports, target).ok()
             })?;
             for dry_run in [true, false] {
                 for node in &nodes {

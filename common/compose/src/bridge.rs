@@ -1,6 +1,4 @@
-//! Lets apps that are not on networks find each other by their Docker container names. It serves
-//! clusters without networks, projects that have not moved yet, and `docker run` without
-//! `--network`.
+//! Lets the containers of `docker run` without `--network` find each other by name.
 //!
 //! In Docker, a container reaches another as `db:5432`. Here, the name resolves to the local node,
 //! which proxies service port 5432 to the app wherever its task runs. A change to the output
@@ -8,11 +6,9 @@
 
 use crate::app::{AppDraft, PortMapping};
 use crate::ids;
-use crate::membership::NetworkMode;
 use crate::mentions::{self, Ports, known_port};
 use crate::notes::{Notes, Topic};
 use crate::published::PortSet;
-use crate::yaml::Node;
 use std::collections::BTreeSet;
 
 /// Maximum number of names per container. More than this indicates a mistake and could exhaust
@@ -27,7 +23,6 @@ pub(crate) fn connect(drafts: &mut [AppDraft], mut used_ports: PortSet, notes: &
     let dependency_ids: BTreeSet<String> =
         drafts.iter().flat_map(|d| d.dependencies.clone()).collect();
     for draft in &mut drafts {
-        draft.note_ignored_networks();
         let is_dependency = dependency_ids.contains(&draft.id());
         let needed = draft.needed(&mentioned, multiple_apps, is_dependency);
         draft.add_internal_mappings(&needed, &mut used_ports, multiple_apps);
@@ -41,13 +36,6 @@ pub(crate) fn connect(drafts: &mut [AppDraft], mut used_ports: PortSet, notes: &
     let names: BTreeSet<String> = drafts.iter().flat_map(|draft| draft.names()).cloned().collect();
     for draft in drafts {
         draft.add_links(&names);
-    }
-}
-
-pub(crate) fn note_declared_networks(root: &Node, notes: &mut Notes) {
-    let networks = root.get("networks").and_then(Node::mapping).unwrap_or_default();
-    for (name, _) in networks.iter().filter(|(name, _)| name != "default") {
-        notes.list(Topic::Networks, format!("network {name}"));
     }
 }
 
@@ -86,19 +74,6 @@ fn add_host_entries(drafts: &mut [&mut AppDraft], notes: &mut Notes) {
 }
 
 impl AppDraft {
-    fn note_ignored_networks(&mut self) {
-        for name in &self.named_networks {
-            self.notes.list(Topic::Networks, format!("network {name}"));
-        }
-        if self.network_mode == NetworkMode::None {
-            self.notes.add(format!(
-                "network none of {}: ignored: a container without ports accepts no \
-                 connections, but can still open them",
-                self.name
-            ));
-        }
-    }
-
     /// Returns the ports that other containers need to reach.
     fn needed(&self, mentioned: &Ports, multiple_apps: bool, is_dependency: bool) -> PortSet {
         let mut needed: PortSet =
