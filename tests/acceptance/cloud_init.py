@@ -81,7 +81,8 @@ def run(work: pathlib.Path) -> None:
 
 def deploy_project(lan: network.Lan, client: workload.Client, hosts: dict[str, str], keys: str = "") -> None:
     """Deploys a service with additional `keys` on each of `hosts`, which maps names to architectures."""
-    until("two nodes", lambda: client.json("node", "resources") or [], lambda agents: len(agents) == 2, SECONDS_MAX)
+    until("two nodes", lambda: client.json("node", "resources") or [],
+          lambda agents: len(agents) == 2, SECONDS_MAX)
     step("the second host has joined")
     project, text = lan.work / "compose.yaml", "services:\n"
     for name, architecture in hosts.items():

@@ -81,7 +81,7 @@ def run(work):
 
 
 def update_previous_release(lan: Lan, board: str, qemu: list[str], cli: pathlib.Path) -> None:
-    """A card that was flashed with the previous release takes the released update file from either release's CLI."""
+    """A card that was flashed with the previous release takes the released update file."""
     disk = flash(lan, release.bramble_image(), release.previous(f"{board}.img"), "old", "--open-api")
     node = Node(lan, disk, qemu).power_on()
     node.wait_for_open_api()

@@ -242,7 +242,8 @@ def join_with_binary(host):
         subprocess.Popen([*master.command, "master", "--data-dir", work / "master"], stdout=log, stderr=log)
     token = until("a token", lambda: master.attempt("token").stdout.strip())
     host.ssh(f"{INSTALL} --binary --token {token} --join files.test:7443")
-    until("the new node", lambda: json.dumps(master.json("node", "resources")), lambda text: '"debian"' in text)
+    until("the new node", lambda: json.dumps(master.json("node", "resources")),
+          lambda text: '"debian"' in text)
     host.ssh(f"{INSTALL} && test ! -e /usr/bin/bramble")
     host.ssh("bramble uninstall --yes && ! ls /etc/systemd/system/bramble*")
     step("install.sh --binary --token has joined a cluster, and a second run keeps that method")
