@@ -1,8 +1,8 @@
 //! Generates any command from its `Deserialize` implementation, so that a new one needs no code here.
 
 use crate::choices::Choices;
-use bramble_core::command::Command;
-use bramble_core::model::State;
+use bramble_core::command::{BackupChange, Command, RestoredRecord};
+use bramble_core::model::{BackupOptions, HostDirectory, State};
 use bramble_golden::{Source, generate};
 use std::sync::Arc;
 
@@ -19,9 +19,26 @@ pub fn any_command(state: &State, choices: &mut Choices<'_>) -> Option<Command> 
     match &mut command {
         Command::PutJob { job, .. } => Arc::make_mut(&mut job.app).id = job.name.path(),
         Command::RunJob { name, app: Some(app) } => app.id = name.path(),
+        Command::ChangeBackups(change) if !has_absolute_paths(change) => return None,
         _ => {}
     }
     Some(command)
+}
+
+/// The API accepts no other host directories.
+fn has_absolute_paths(change: &BackupChange) -> bool {
+    let is_absolute = |directory: &HostDirectory| directory.path.starts_with('/');
+    let are_absolute = |options: &BackupOptions| options.host_directories.iter().all(is_absolute);
+    match change {
+        BackupChange::Schedule { settings, .. } => are_absolute(&settings.options),
+        BackupChange::Saved { options, .. } => are_absolute(options),
+        BackupChange::Hold(directory) => is_absolute(directory),
+        BackupChange::Restore { records, .. } => records.iter().all(|record| match record {
+            RestoredRecord::Schedule(settings) => are_absolute(&settings.options),
+            _ => true,
+        }),
+        _ => true,
+    }
 }
 
 fn texts<T: ToString>(values: impl Iterator<Item = T>) -> Vec<String> {

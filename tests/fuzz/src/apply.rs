@@ -67,8 +67,16 @@ fn content(state: &State) -> State {
 fn restored(state: &State) -> State {
     let bytes = codec::to_bytes(state).expect("a state can be written");
     let again: State = codec::from_bytes(&bytes).expect("a state can be read");
-    assert!(again == *state, "a snapshot is not the state");
+    assert!(again == *state, "a snapshot is not the state: {:#?}", first_difference(state, &again));
     again
+}
+
+/// Returns the first lines that differ, with those before them.
+fn first_difference(one: &State, other: &State) -> [Vec<String>; 2] {
+    let [one, other] = [one, other].map(|state| format!("{state:#?}"));
+    let same = one.lines().zip(other.lines()).take_while(|(one, other)| one == other).count();
+    [one, other]
+        .map(|text| text.lines().skip(same.saturating_sub(8)).take(16).map(String::from).collect())
 }
 
 fn commands(cluster: &mut TestCluster, choices: &mut Choices<'_>) -> Vec<Command> {
