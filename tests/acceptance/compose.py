@@ -18,7 +18,8 @@ def run(work: pathlib.Path) -> None:
     lan.start_registry()
     host = package.boot_debian(lan, docker=True)
     host.ssh(package.INSTALL)
-    until("the agent", lambda: '"connected": true' in host.try_ssh("bramble --json agents").stdout)
+    until("the agent",
+          lambda: '"connected": true' in host.try_ssh("bramble --json node resources").stdout)
     host.ssh("bramble settings allow-privileged=true")
     subprocess.run([sys.executable, "-u", TOP / "tests/acceptance/oracle/guest.py",
                     *host.ssh_command("")[:-1]],

@@ -192,7 +192,8 @@ def resolve_in_debian_13(host):
 def upgrade(host):
     host.upload(release.previous("bramble.deb"), "/tmp/")
     host.ssh("dpkg -i /tmp/bramble.deb && systemctl enable --now bramble")
-    until("the previous release", lambda: "connected" in host.try_ssh("bramble --json agents").stdout)
+    until("the previous release",
+          lambda: "connected" in host.try_ssh("bramble --json node resources").stdout)
     client = log_in(host)
     deploy(client)
     before = executors(host)
