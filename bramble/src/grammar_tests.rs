@@ -147,7 +147,7 @@ fn is_placeholder(text: &str) -> bool {
 }
 
 /// A mention may omit required arguments and use placeholders, but all that it names must exist.
-fn check_mention(root: &mut Command, line: &str) -> Result<(), String> {
+fn check_mention(root: &mut Command, line: &str) -> Result<(), clap::Error> {
     let command =
         line.split(['|', ';', '&', '<', '>', ')']).next().unwrap().replace(['[', ']'], "");
     let command = command.trim_end_matches('\\');
@@ -177,7 +177,7 @@ fn check_mention(root: &mut Command, line: &str) -> Result<(), String> {
     let is_excused = culprit
         .map(ToString::to_string)
         .is_some_and(|word| word.is_empty() || is_placeholder(&word));
-    if is_excused { Ok(()) } else { Err(error.to_string().lines().next().unwrap().into()) }
+    if is_excused { Ok(()) } else { Err(error) }
 }
 
 /// Returns an operation of each kind. With `is_full`, it has all optional arguments.

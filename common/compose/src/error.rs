@@ -1,7 +1,7 @@
 //! Translation errors.
 
 use crate::special_spaces;
-use bramble_core::remedy::Operation;
+use bramble_core::remedy::{Operation, Remedy};
 use saphyr::ScanError;
 use thiserror::Error;
 
@@ -64,12 +64,13 @@ pub enum Refusal {
     SecondWriter { app: String, volume: String, other: String },
     #[error(
         "{app} uses {host_use} of {node}, but its volume is on {owner}. Nothing was changed. Run `{}` first",
-        Operation::move_volume(volume, node)
+        self.remedy()
     )]
     DataElsewhere { app: String, host_use: String, node: String, volume: String, owner: String },
     #[error(
         "the project binds local paths, so it must be deployed as root on {0}, or edited in the web UI. If \
-         another node has replaced that one, run `bramble node replace OLD NEW` first"
+         another node has replaced that one, run `{remedy}` first",
+        remedy = self.remedy()
     )]
     BoundElsewhere(String),
     #[error(
@@ -93,7 +94,26 @@ pub enum Refusal {
     UnknownImage { image: String, error: String },
 }
 
+impl Refusal {
+    fn remedy(&self) -> Remedy {
+        match self {
+            Self::DataElsewhere { volume, node, .. } => Operation::move_volume(volume, node).into(),
+            Self::BoundElsewhere(node) => Operation::replace_node(node).into(),
+            _ => Remedy::default(),
+        }
+    }
+}
+
 impl TranslateError {
+    /// Returns the remedy that the message names, which may be empty.
+    pub fn remedy(&self) -> Remedy {
+        match self {
+            Self::Obstacles { allow, .. } => allow.clone().into(),
+            Self::Within { error, .. } => error.remedy(),
+            Self::Refused(refusal) => refusal.remedy(),
+            _ => Remedy::default(),
+        }
+    }
     pub(crate) fn special_space(line: usize) -> Self {
         let problem =
             "replace the special space, such as a no-break space, with a plain one".into();

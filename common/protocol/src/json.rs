@@ -13,6 +13,11 @@ pub struct NotJson(pub String);
 /// # Errors
 /// The text is not valid JSON. The error gives the position and, for common mistakes, a hint.
 pub fn read(bytes: &[u8]) -> Result<Value, NotJson> {
+    // JSON in UTF-16 always has NUL bytes. `curl -d` drops them, or all data from the first one on.
+    if matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) && !bytes.contains(&0) {
+        let damaged = "the UTF-16 text is damaged, as by `curl -d`: use `curl --data-binary`, or save the file as UTF-8";
+        return Err(NotJson(damaged.into()));
+    }
     let text = text::read(bytes).map_err(|error| NotJson(error.to_string()))?;
     serde_json::from_str(&text).map_err(|error| {
         let fix = hint(&text, error.line(), error.column());
@@ -59,6 +64,13 @@ mod tests {
         let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [text.as_bytes(), &utf16] {
             assert_eq!(read(bytes), Ok(json!({"id": "a"})));
+        }
+    }
+
+    #[test]
+    fn utf16_that_curl_has_damaged_names_the_option_that_works() {
+        for sent in [&b"\xff\xfe{"[..], b"\xff\xfe{\"id\": \"a\"}", b"\xfe\xff"] {
+            assert!(read(sent).unwrap_err().0.contains("--data-binary"), "{sent:?}");
         }
     }
 

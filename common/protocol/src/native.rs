@@ -64,7 +64,7 @@ pub struct ErrorResponse {
     /// Why a test of the new values failed. `force=true` skips the test.
     #[serde(default, rename = "failedTest", skip_serializing_if = "Option::is_none")]
     pub failed_test: Option<String>,
-    /// The remedy with which the message ends.
+    /// The remedy that the message names.
     #[serde(default, skip_serializing_if = "Remedy::is_empty")]
     pub steps: Remedy,
 }

@@ -3,8 +3,8 @@
 #[path = "../../../common/core/src/stored_text.rs"]
 mod stored_text;
 
-/// Never fails: these files are stored data, and a node that ignored them would lose its network. So the text means
-/// what it did up to 0.4.0, also with invalid bytes in a comment, special spaces, or UTF-16 without a byte-order mark.
+/// Decodes a file with the rules of stored data, which accept invalid bytes, special spaces and UTF-16 without a
+/// byte-order mark. It cannot fail, because a node that rejected the file would lose its network.
 pub fn read(bytes: &[u8]) -> String {
     let (text, ..) = encoding_rs::UTF_8.decode(bytes);
     stored_text::normalize_spaces(&text.replace('\0', ""))

@@ -86,6 +86,8 @@ pub(crate) enum ApiError {
     /// A volume's state does not allow the request, or its node could not serve it.
     #[error("{0}")]
     Volume(String),
+    #[error(transparent)]
+    Translate(#[from] bramble_compose::TranslateError),
     /// A project cannot be deployed as it is now.
     #[error("{0}")]
     Project(String),
@@ -261,6 +263,7 @@ impl ApiError {
         Self::WithRemedy(self.into(), remedy)
     }
 
+    /// Returns the remedy to append to the message. The errors of other crates name their own.
     fn remedy(&self) -> Option<Remedy> {
         Some(match self {
             Self::WithRemedy(_, remedy) => remedy.clone(),
@@ -301,9 +304,11 @@ impl ApiError {
             | E::TaskIdUnparsable(_)
             | E::PodIdMismatch { .. }
             | E::BodyTruncated => StatusCode::BAD_REQUEST,
-            E::WrongType { .. } | E::NotValid { .. } | E::Argument(_) | E::TestFailed(_) => {
-                StatusCode::UNPROCESSABLE_ENTITY
-            }
+            E::WrongType { .. }
+            | E::NotValid { .. }
+            | E::Argument(_)
+            | E::Translate(_)
+            | E::TestFailed(_) => StatusCode::UNPROCESSABLE_ENTITY,
             E::AppUnknown(_)
             | E::VersionUnknown(..)
             | E::PodUnknown(_)
@@ -397,11 +402,12 @@ impl ApiError {
     }
 
     fn body(&self) -> ErrorResponse {
-        ErrorResponse {
-            message: self.message(),
-            steps: self.remedy().unwrap_or_default(),
-            ..<_>::default()
-        }
+        let steps = match self {
+            Self::Propose(ProposeError::Rejected(rejection)) => rejection.remedy(),
+            Self::Translate(error) => error.remedy(),
+            other => other.remedy().unwrap_or_default(),
+        };
+        ErrorResponse { message: self.message(), steps, ..<_>::default() }
     }
 
     /// Builds the HTTP response.
@@ -597,6 +603,7 @@ fn describe_proxy_evidence(evidence: ProxyEvidence) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bramble_core::command::ProjectRejection;
     use http_body_util::BodyExt;
 
     async fn text(error: ApiError) -> (u16, String) {
@@ -655,6 +662,11 @@ mod tests {
                 ApiError::Propose(ProposeError::Unavailable("no space left on device".into())),
                 503,
                 r#"{"message":"failed to commit the change: no space left on device"}"#,
+            ),
+            (
+                rejected(ProjectRejection::HasServices("shop".into()).into()),
+                409,
+                r#"{"message":"the project shop has services. Run `bramble compose -p shop down` first","steps":[{"step":"run","purpose":"","operation":{"kind":"project-down","project":"shop"}}]}"#,
             ),
             (
                 ApiError::Propose(ProposeError::NotLeader),

@@ -111,8 +111,8 @@ handlers! {
     CreateNetwork => |call, _, content| native::networks::create(call, content.body).await,
     GetNetwork => |call, op, _| native::networks::get(call, &op.network),
     RemoveNetwork => |call, op, _| native::networks::remove(call, &op.network).await,
-    GetTunnels => |call, _, _| Ok(native::tunnels::get(call)),
-    CheckTunnels => |call, _, _| native::tunnels::post_check(call).await,
+    GetTunnels => |call, _, _| Ok(native::tunnels::status(call)),
+    CheckTunnels => |call, _, _| native::tunnels::check(call).await,
     GetSettings => |call, op, _| Ok(native::settings::get(call, op.node.as_deref().filter(|name| !name.is_empty()))),
     ChangeSettings => |call, op, content| {
         native::settings::patch(call, content.body, op.force, op.node.as_deref().filter(|name| !name.is_empty())).await
@@ -150,7 +150,7 @@ handlers! {
     ShutDownAllNodes => |call, _, _| native::os::shut_down_all(call).await,
     ListMasters => |call, _, _| native::masters(call),
     ReplaceNode => |call, op, content| native::replace_node(call, content.body, &op).await,
-    WhatIf => |call, op, _| native::what_if(call, op.node.as_deref()).await,
+    WhatIf => |call, op, _| native::losses(call, op.node.as_deref()).await,
     RemoveNode => |call, op, _| native::remove_node(call, &op.node, op.force).await,
     PlanDeployment => |call, _, content| native::plan(call, content.body).await,
     Translate => |call, op, content| native::translate(call, content.body, op).await,
@@ -185,7 +185,7 @@ handlers! {
     RemoveJob => |call, op, _| jobs::remove_own(call, &op.job).await,
     StartRun => |call, op, _| jobs::run(call, &op.job, op.arguments.as_deref()).await,
     StopRuns => |call, op, _| jobs::kill_runs(call, &op.job, op.run.as_deref()).await,
-    ListFrameworks => |call, _, _| Ok(frameworks::list(call)),
+    ListFrameworks => |call, _, _| Ok(frameworks::views(call)),
     GetFramework => |call, op, _| frameworks::get(call, &op.framework),
     TearDownFramework => |call, op, _| frameworks::remove(call, &op.framework).await,
     ListFrameworkTasks => |call, op, _| frameworks::tasks(call, &op),

@@ -74,8 +74,11 @@ impl PlannedVolume {
                 .labels
                 .extend(identity.map(|identity| (LABEL_PROJECT.into(), identity.label.clone())));
             // The label says that a missing list of sent files is empty, which is not so for adopted data.
-            let local_path = self.local_path.clone().filter(|_| self.from.is_none());
-            settings.labels.extend(local_path.map(|path| (VOLUME_LABEL_LOCAL_PATH.into(), path)));
+            if self.from.is_none()
+                && let Some(path) = &self.local_path
+            {
+                settings.labels.insert(VOLUME_LABEL_LOCAL_PATH.into(), path.clone());
+            }
         }
         (!self.settings.is_empty()
             || self.from.is_some()

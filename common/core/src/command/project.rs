@@ -1,7 +1,7 @@
 //! The commands that change a Compose project's record.
 
 use crate::model::{AppId, ProjectSpec, RevisionCause, Sealed};
-use crate::remedy::Operation;
+use crate::remedy::{Operation, Remedy};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
@@ -46,10 +46,21 @@ pub enum ProjectRejection {
     Unknown(String),
     #[error("the project has changed since this plan was made. Nothing was applied. Try again")]
     Stale,
-    #[error("the project {0} has services. Run `{down}` first", down = Operation::ProjectDown { project: .0.clone() })]
+    #[error("the project {0} has services. Run `{remedy}` first", remedy = self.remedy())]
     HasServices(String),
     #[error(
         "{app} would write to the volume {volume} while {other} still does. Stop {other} first. If both are meant to run, add --force"
     )]
     SecondWriter { app: AppId, volume: String, other: AppId },
+}
+
+impl ProjectRejection {
+    pub(super) fn remedy(&self) -> Remedy {
+        match self {
+            Self::HasServices(project) => {
+                Operation::ProjectDown { project: project.clone() }.into()
+            }
+            Self::Unknown(_) | Self::Stale | Self::SecondWriter { .. } => Remedy::default(),
+        }
+    }
 }

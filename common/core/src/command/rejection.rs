@@ -2,6 +2,7 @@
 
 use super::{FrameworkRejection, KeyError, ProjectRejection, VolumeRejection};
 use crate::model::*;
+use crate::remedy::{Operation, Remedy};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -139,6 +140,18 @@ pub enum Rejection {
     RestoredBefore,
     #[error(transparent)]
     Project(#[from] ProjectRejection),
+}
+
+impl Rejection {
+    /// Returns the remedy that the message names, which may be empty.
+    pub fn remedy(&self) -> Remedy {
+        match self {
+            Self::Project(rejection) => rejection.remedy(),
+            Self::Volume(VolumeRejection::Unknown(_)) => Operation::ListVolumes.into(),
+            Self::NoBackupSchedule => Operation::ScheduleBackups.into(),
+            _ => Remedy::default(),
+        }
+    }
 }
 
 /// Lists the first few apps, pods and jobs.

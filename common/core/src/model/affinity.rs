@@ -73,11 +73,10 @@ pub struct Affinities<'a> {
 
 impl State {
     pub fn affinities(&self) -> Affinities<'_> {
-        let apps = self
-            .apps
-            .values()
-            .filter(|_| self.follows(replay::DOCKER_LIFECYCLE))
-            .map(|record| &*record.app);
+        if !self.follows(replay::DOCKER_LIFECYCLE) {
+            return Affinities { state: self, apps: Vec::new() };
+        }
+        let apps = self.apps.values().map(|record| &*record.app);
         Affinities { state: self, apps: apps.filter(|app| app.has_affinity()).collect() }
     }
 
@@ -90,7 +89,10 @@ impl State {
 
     /// Returns the running task on an agent whose network namespace a task of `app` would join.
     pub(crate) fn namespace_task(&self, app: &App, agent: &AgentId) -> Option<super::TaskId> {
-        let owner = app.network_owner().filter(|_| self.follows(replay::DOCKER_LIFECYCLE))?;
+        if !self.follows(replay::DOCKER_LIFECYCLE) {
+            return None;
+        }
+        let owner = app.network_owner()?;
         let mut tasks = self.staying_tasks(&owner);
         let found = tasks.find(|task| {
             task.agent_id == *agent
@@ -102,7 +104,10 @@ impl State {
 
     /// Returns the app that `app` follows, if that app runs, but not on this agent.
     pub(crate) fn departed_app(&self, app: &App, agent: &AgentId) -> Option<AppId> {
-        let followed = app.followed_app().filter(|_| self.follows(replay::DOCKER_LIFECYCLE))?;
+        if !self.follows(replay::DOCKER_LIFECYCLE) {
+            return None;
+        }
+        let followed = app.followed_app()?;
         let agents: Vec<&AgentId> =
             self.staying_tasks(&followed).map(|task| &task.agent_id).collect();
         let has_departed = !agents.is_empty() && !agents.contains(&agent);

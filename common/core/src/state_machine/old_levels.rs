@@ -1,4 +1,5 @@
-//! What the state stored at earlier levels. Stored logs are replayed with it, so none of it may change.
+//! Reduces records to the fields that earlier feature levels stored. The replay of stored logs depends on
+//! these functions, so they must not change.
 
 use crate::model::{
     Agent, AgentId, ExitReason, LocalVolume, Reservation, State, TaskStatus, VolumeId,

@@ -124,7 +124,7 @@ pub(super) fn views(
     name: Option<&str>,
 ) -> Result<Vec<bramble_protocol::native::ContainerView>, ApiError> {
     let now = call.api().store.now();
-    let views: Vec<_> = call.api().store.read(|state| {
+    Ok(call.api().store.read(|state| {
         let found = match name {
             Some(name) => Vec::from_iter(
                 Container::find(state, name).ok().filter(|found| !found.is_short_id(name)),
@@ -132,6 +132,5 @@ pub(super) fn views(
             None => Container::all(state).collect(),
         };
         found.iter().map(|container| describe::view(container, now)).collect()
-    });
-    Ok(views)
+    }))
 }

@@ -29,19 +29,16 @@ use uuid::Uuid;
 const NAME_CHARS_MAX: usize = 40;
 
 pub(crate) fn list(call: &RequestContext) -> Vec<JobSummary> {
-    let jobs: Vec<JobSummary> = call
-        .api()
+    call.api()
         .store
-        .read(|state| state.jobs.values().map(|record| summary(state, record)).collect());
-    jobs
+        .read(|state| state.jobs.values().map(|record| summary(state, record)).collect())
 }
 
 pub(crate) fn one(call: &RequestContext, name: &str) -> Result<JobDetails, ApiError> {
     let name = JobName::new(name);
     let (offers, now) = (call.api().leader_state().offers.current(), call.api().store.now());
     let found = call.api().store.read(|state| details(state, &name, &offers, now));
-    let details = found.ok_or(ApiError::JobUnknown(name))?;
-    Ok(details)
+    found.ok_or(ApiError::JobUnknown(name))
 }
 
 /// Returns a job with its active and retained runs.
@@ -213,8 +210,7 @@ pub(crate) async fn run(
     arguments: Option<&str>,
 ) -> Result<RunStarted, ApiError> {
     let run = change::start(call, name, arguments).await?;
-    let started = RunStarted { job: name.into(), run: run.to_string() };
-    Ok(started)
+    Ok(RunStarted { job: name.into(), run: run.to_string() })
 }
 
 /// `DELETE /v1/bramble/jobs/{job}/runs?run=`: stops one run, or all runs if `run` is omitted.

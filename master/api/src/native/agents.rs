@@ -21,17 +21,15 @@ const VALUE_BYTES_MAX: usize = 1024;
 
 pub(crate) fn list(call: &RequestContext) -> Result<Vec<AgentView>, ApiError> {
     let live = LiveAgents::of(call);
-    let response = call.api().store.read(|state| views(state, &live));
-    Ok(response)
+    Ok(call.api().store.read(|state| views(state, &live)))
 }
 
 pub(crate) fn one(call: &RequestContext, name: &str) -> Result<AgentView, ApiError> {
     let live = LiveAgents::of(call);
-    let response = call.api().store.read(|state| {
+    call.api().store.read(|state| {
         let agent = find(state, name)?;
         Ok::<_, ApiError>(view(state, agent, &live))
-    })?;
-    Ok(response)
+    })
 }
 
 /// `PATCH agents/{agent}`: changes attributes and roles, and responds with the updated agent.

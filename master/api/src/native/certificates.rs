@@ -6,6 +6,5 @@ use bramble_protocol::native::HostCertificates;
 
 pub(crate) fn certificates(call: &RequestContext) -> Result<HostCertificates, ApiError> {
     let certificates = (call.api().master()?.certificates)();
-    let response = HostCertificates { certificates };
-    Ok(response)
+    Ok(HostCertificates { certificates })
 }

@@ -14,9 +14,7 @@ use bramble_protocol::timestamp;
 use http::StatusCode;
 
 pub(crate) fn deployments(call: &RequestContext) -> Result<Vec<DeploymentView>, ApiError> {
-    let all: Vec<DeploymentView> =
-        call.api().store.read(|state| state.deployments.values().map(|d| view(d, state)).collect());
-    Ok(all)
+    Ok(call.api().store.read(|state| state.deployments.values().map(|d| view(d, state)).collect()))
 }
 
 /// Promotes a canary or blue/green deployment, so that the new versions replace the old ones.

@@ -241,12 +241,7 @@ pub(crate) async fn put_role(
     let settings =
         RoleSettings { weight_milli: (weight * 1000.0).round() as u32, quota, host_paths };
     change::commit(call, Command::PutRole { name: name.into(), settings }).await?;
-    let role = call.api().store.read(|state| role_view(state, &Holdings::of(state), name));
-    Ok(role)
-}
-
-pub(crate) fn list(call: &RequestContext) -> Vec<FrameworkView> {
-    views(call)
+    Ok(call.api().store.read(|state| role_view(state, &Holdings::of(state), name)))
 }
 
 pub(crate) fn roles(call: &RequestContext) -> Vec<RoleView> {

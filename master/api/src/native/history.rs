@@ -8,12 +8,11 @@ use bramble_protocol::rest::app::differences;
 use bramble_protocol::timestamp;
 
 pub(crate) fn history(call: &RequestContext, id: &AppId) -> Result<AppHistory, ApiError> {
-    let response = call.api().store.read(|state| {
+    call.api().store.read(|state| {
         let record = state.app(id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
         let changes = record.notes.iter().rev().map(|note| change(record, note)).collect();
         Ok::<_, ApiError>(AppHistory { changes })
-    })?;
-    Ok(response)
+    })
 }
 
 fn change(record: &AppRecord, note: &AuditRecord) -> AppChange {

@@ -41,11 +41,10 @@ pub(crate) async fn pull(
 }
 
 pub(crate) fn list(call: &RequestContext) -> Vec<AppImage> {
-    let images: Vec<AppImage> = call.api().store.read(|state| {
+    call.api().store.read(|state| {
         let apps = state.apps.values().map(|record| &*record.app);
         apps.flat_map(|app| app.tagged_images().map(move |image| view(state, app, image))).collect()
-    });
-    images
+    })
 }
 
 fn view(state: &State, app: &App, image: String) -> AppImage {

@@ -176,8 +176,7 @@ pub(crate) async fn prune(call: &RequestContext) -> Result<RemovedImages, ApiErr
     let referenced = call.api().store.read(referenced_images);
     let unused: Vec<String> =
         agent_images.into_iter().filter(|name| !referenced.contains(name)).collect();
-    let images = if unused.is_empty() { BTreeMap::new() } else { remove_all(call, unused).await? };
-    Ok(images)
+    Ok(if unused.is_empty() { BTreeMap::new() } else { remove_all(call, unused).await? })
 }
 
 /// Returns the fully qualified image names used by any job, stored project, or version of an app or pod.

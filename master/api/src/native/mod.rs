@@ -73,7 +73,7 @@ pub(super) use users::{
 };
 pub(super) use volumes::views as volume_views;
 pub(super) use wake::wake;
-pub(super) use what_if::{losses, what_if};
+pub(super) use what_if::losses;
 pub(super) use why::{ended, why};
 
 use super::Api;

@@ -19,10 +19,9 @@ use std::collections::BTreeSet;
 
 pub(crate) fn list(call: &RequestContext) -> Result<Vec<RegistryView>, ApiError> {
     let vault = &call.api().master()?.vault;
-    let views: Result<Vec<_>, _> = call.api().store.read(|state| {
+    call.api().store.read(|state| {
         state.registries().iter().map(|registry| view(state, vault, registry)).collect()
-    });
-    views
+    })
 }
 
 fn view(state: &State, vault: &Vault, registry: &RegistryName) -> Result<RegistryView, ApiError> {

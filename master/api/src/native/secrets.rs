@@ -21,10 +21,9 @@ use http::StatusCode;
 use serde_json::Value;
 
 pub(crate) fn list(call: &RequestContext) -> Result<Secrets, ApiError> {
-    let response = call.api().store.read(|state| Secrets {
+    Ok(call.api().store.read(|state| Secrets {
         secrets: state.listed_secrets().map(|(name, record)| view(state, name, record)).collect(),
-    });
-    Ok(response)
+    }))
 }
 
 /// `PUT secrets/{name}`: the body is the value, or `{"value": "..."}` if the content type is JSON.

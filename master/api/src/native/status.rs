@@ -13,7 +13,7 @@ pub(crate) async fn status(call: &RequestContext) -> Result<Status, ApiError> {
     let dismissal = call.api().dismissal();
     let callers = &call.api().master()?.callers;
     let live = super::agents::LiveAgents::of(call);
-    let response = call.api().store.read(|state| Status {
+    Ok(call.api().store.read(|state| Status {
         cluster: state.cluster.as_ref().map(|cluster| cluster.id.clone()),
         node: shared.hostname.clone(),
         version: env!("CARGO_PKG_VERSION").to_string(),
@@ -31,8 +31,7 @@ pub(crate) async fn status(call: &RequestContext) -> Result<Status, ApiError> {
         verdict: dismissal.map(|rejection| rejection.message()),
         clones: callers.cloned(|id| name_of(state, id)),
         attention,
-    });
-    Ok(response)
+    }))
 }
 
 pub(crate) fn own_node(call: &RequestContext) -> Result<LocalNode, ApiError> {

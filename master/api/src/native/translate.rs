@@ -48,10 +48,8 @@ pub(crate) async fn translate(
         )
     };
     let Plan { apps, warnings, mut notes, resources, .. } =
-        planning::complete(call, &mut Arc::new(cluster), op.dry_run, planner, |error| {
-            ApiError::Argument(error.to_string())
-        })
-        .await?;
+        planning::complete(call, &mut Arc::new(cluster), op.dry_run, planner, ApiError::from)
+            .await?;
     notes.extend(warnings);
     for (name, volume) in resources.volumes.iter().filter(|(_, volume)| !volume.settings.is_empty())
     {

@@ -26,14 +26,6 @@ const EVALUATION_INTERVAL: Duration = Duration::from_millis(50);
 /// The reports of the connected agents.
 type Reports = BTreeMap<AgentId, TunnelReport>;
 
-pub(crate) fn get(call: &RequestContext) -> Tunnels {
-    status(call)
-}
-
-pub(crate) async fn post_check(call: &RequestContext) -> Result<Tunnels, ApiError> {
-    check(call).await
-}
-
 /// Returns the status of the tunnels that nodes need at present.
 pub(crate) fn status(call: &RequestContext) -> Tunnels {
     observe(call, |cluster| cluster.view(false))

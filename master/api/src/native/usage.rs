@@ -16,7 +16,7 @@ pub(crate) async fn usage(call: &RequestContext) -> Result<Vec<NodeUsageView>, A
     let reports = |agent| measure(call, agent);
     let reports = join_all(agents.iter().map(reports)).await;
     // Filter to the apps that the user may see.
-    let response: Vec<NodeUsageView> = call.api().store.read(|state| {
+    Ok(call.api().store.read(|state| {
         let to_view = |(id, reports): (&AgentId, Result<UsageReport, ApiError>)| {
             let mut reports = reports.ok()?;
             reports.tasks.retain(|task| state.apps.contains_key(&task.app));
@@ -25,8 +25,7 @@ pub(crate) async fn usage(call: &RequestContext) -> Result<Vec<NodeUsageView>, A
             Some(NodeUsageView { id: id.to_string(), name, measured: reports })
         };
         agents.iter().zip(reports).filter_map(to_view).collect()
-    });
-    Ok(response)
+    }))
 }
 
 /// Returns the cumulative usage of a node and its tasks.

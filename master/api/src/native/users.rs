@@ -34,13 +34,12 @@ const USER_BODY_HINT: &str =
 const DAYS_MAX: u32 = 3650;
 
 pub(crate) fn whoami(call: &RequestContext) -> Result<WhoAmI, ApiError> {
-    let response = match &call.principal {
+    Ok(match &call.principal {
         Principal::User(login) => {
             WhoAmI { user: Some(login.name.clone()), rights: login.permissions.clone() }
         }
         Principal::Trusted | Principal::Unverified | Principal::Guest(_) => WhoAmI::default(),
-    };
-    Ok(response)
+    })
 }
 
 pub(crate) fn users(call: &RequestContext) -> Result<Users, ApiError> {
@@ -159,14 +158,13 @@ pub(crate) async fn put_token(
         authentication_of(call, current_password).await?.derive(&token, created_at, expires_at);
     let expires_at = stored.expires_at;
     commit(call, user, UserChange::PutToken { name: name.into(), token: stored }).await?;
-    let response = NewToken {
+    Ok(NewToken {
         user: user.into(),
         name: name.into(),
         token: String::from_utf8_lossy(token.expose()).into_owned(),
         created_at: Some(timestamp::format(created_at)),
         expires_at: expires_at.map(timestamp::format),
-    };
-    Ok(response)
+    })
 }
 
 pub(crate) async fn remove_token(

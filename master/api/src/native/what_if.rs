@@ -17,13 +17,6 @@ const NODES_MAX: usize = 100;
 const BLOCKERS_MAX: usize = 3;
 const BACKGROUND_NICE: i32 = 10;
 
-pub(crate) async fn what_if(
-    call: &RequestContext,
-    node: Option<&str>,
-) -> Result<Vec<NodeLossView>, ApiError> {
-    losses(call, node).await
-}
-
 pub(crate) async fn losses(
     call: &RequestContext,
     node: Option<&str>,

@@ -9,7 +9,7 @@ use http::{HeaderMap, StatusCode};
 use serde::Serialize;
 use std::marker::PhantomData;
 
-/// What a handler may return if its operation declares `T`.
+/// A handler's return type, for an operation whose declared response is `T`.
 pub(crate) trait Respond<T> {
     /// `status` is the first that the operation declares.
     fn into_reply(self, status: StatusCode) -> Reply;

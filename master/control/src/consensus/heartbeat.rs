@@ -1,8 +1,7 @@
 //! The leader's heartbeats. They bypass openraft, whose only task waits for every sync.
 //!
 //! A heartbeat is an append request without entries, position or commit index. A follower responds
-//! from memory. Heartbeats
-//! only delay elections and confirm reads, so they cannot affect the log.
+//! from memory. Heartbeats only delay elections and confirm reads, so they cannot affect the log.
 
 use super::engine::Voter;
 use super::network::{AppendReply, RaftReply, RaftRequest};

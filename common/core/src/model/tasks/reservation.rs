@@ -183,8 +183,11 @@ impl State {
         reservation: &Reservation,
         node: &AgentId,
     ) -> Vec<VolumeId> {
+        if !self.follows(replay::VOLUMES) {
+            return Vec::new();
+        }
         let mut added = Vec::new();
-        for volume in reservation.volumes.iter().filter(|_| self.follows(replay::VOLUMES)) {
+        for volume in &reservation.volumes {
             if self.volumes.contains_key(&volume.id) {
                 continue;
             }

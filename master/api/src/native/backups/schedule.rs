@@ -71,8 +71,7 @@ fn schedule_view(call: &RequestContext) -> Option<BackupScheduleView> {
 }
 
 pub(crate) fn get_schedule(call: &RequestContext) -> Result<BackupScheduleView, ApiError> {
-    let view = schedule_view(call).ok_or(ProposeError::Rejected(Rejection::NoBackupSchedule))?;
-    Ok(view)
+    Ok(schedule_view(call).ok_or(ProposeError::Rejected(Rejection::NoBackupSchedule))?)
 }
 
 pub(crate) async fn request_backup(call: &RequestContext) -> Result<BackupScheduleView, ApiError> {

@@ -264,6 +264,6 @@ fn uncovered_data(state: &State, app: &App) -> Option<String> {
     (is_running(state, app) && has_same_image && only_adds && old.policy().has_docker_lifecycle()).then(|| {
         let name = app.id.as_str().trim_start_matches('/');
         let save = Operation::CopyOut { app: name.into(), path: path.to_string() };
-format!("{name} runs without its image's volume at {path}, so its files there would be lost. Save them with `{save}`")
+        format!("{name} runs without its image's volume at {path}, so its files there would be lost. Save them with `{save}`")
     })
 }

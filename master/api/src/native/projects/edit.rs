@@ -247,7 +247,7 @@ fn adopt_edited_files(
 fn located(error: TranslateError, source: &ProjectSource) -> ApiError {
     match position(&error, source) {
         Some((file, line)) => invalid(&format!("files/{file}:{line}"), error.to_string()),
-        None => ApiError::Argument(error.to_string()),
+        None => error.into(),
     }
 }
 

@@ -40,9 +40,7 @@ pub(super) async fn wait_for_first_agent(call: &RequestContext) {
 /// `GET volumes`: the volumes in the cluster state, merged with those that connected agents find on
 /// disk.
 pub(crate) async fn list(call: &RequestContext, usage: bool) -> Result<Vec<VolumeView>, ApiError> {
-    let views =
-        if usage { views(call).await } else { views::recorded(call, None).into_values().collect() };
-    Ok(views)
+    Ok(if usage { views(call).await } else { views::recorded(call, None).into_values().collect() })
 }
 
 /// `GET volumes/{volume}?usage=`. Measuring the usage walks all files of the volume.
