@@ -38,6 +38,15 @@ fn walk(command: &Command, check: &impl Fn(&Command)) {
 }
 
 #[test]
+fn the_commands_of_a_node_image_parse() {
+    use bramble_image_format::commands;
+    for command in [commands::load("a.tar", Some("0a")), commands::undrain("0a")] {
+        let arguments = to_current(command.iter().map(OsString::from).collect());
+        root().try_get_matches_from(arguments).unwrap();
+    }
+}
+
+#[test]
 fn the_commands_follow_the_grammar() {
     let root = root();
     for noun in nouns() {

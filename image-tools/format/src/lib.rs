@@ -6,6 +6,7 @@
 
 pub mod boot;
 pub mod boot_text;
+pub mod commands;
 pub mod config;
 pub mod control;
 pub mod layout;

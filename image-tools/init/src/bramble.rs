@@ -6,9 +6,9 @@ use super::settings::Settings;
 use super::tree::{BRAMBLE_CONFIG, write_file};
 use super::{fat, liveness, process};
 use crate::disk_error::{DiskError, failed_to};
-use bramble_image_format::NodeConfig;
 use bramble_image_format::config::{Role, Token};
 use bramble_image_format::layout::{BOOTSTRAP_FILE, BRAMBLE, DATA_DIR, PRELOAD_DIR, RESET_FILES};
+use bramble_image_format::{NodeConfig, commands};
 use nix::sys::signal::SigSet;
 use std::fs::{self, File};
 use std::io;
@@ -155,8 +155,7 @@ pub fn preload(agent: Option<&str>) -> Option<(PathBuf, ServiceSpec)> {
     let entries = fs::read_dir(Path::new(DATA_DIR).join(PRELOAD_DIR)).ok()?;
     let path = entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file()).min()?;
     let name = path.file_name()?.to_string_lossy().into_owned();
-    let mut command = vec![BRAMBLE.into(), "load".into(), path.to_string_lossy().into_owned()];
-    command.extend(agent.map(|agent| format!("--agent={agent}")));
+    let command = commands::load(&path.to_string_lossy(), agent);
     let spec = ServiceSpec::background(&format!("{LOAD}{name}"), command);
     let spec = ServiceSpec { logged: true, once: true, ..spec };
     Some((path, spec))

@@ -4,8 +4,7 @@
 use super::console::log;
 use super::identity::{state_dir, write_durably};
 use super::service::ServiceSpec;
-use bramble_image_format::Slot;
-use bramble_image_format::layout::BRAMBLE;
+use bramble_image_format::{Slot, commands};
 use std::fs;
 use std::io;
 
@@ -54,6 +53,6 @@ pub const UNDRAIN_SERVICE: &str = "undrain";
 
 /// Returns the service that undrains the agent with this ID.
 pub fn undrain_service(agent: &str) -> ServiceSpec {
-    let command = [BRAMBLE, "undrain", agent].map(String::from).to_vec();
+    let command = commands::undrain(agent);
     ServiceSpec { once: true, logged: true, ..ServiceSpec::background(UNDRAIN_SERVICE, command) }
 }
