@@ -8,6 +8,8 @@ use std::time::Instant;
 #[e2e(slots = 5)]
 fn every_task_runs_exactly_once_after_a_blackout() {
     let mut cluster = Cluster::form(3, 3);
+    // A move to a node that has returned late would start a thirteenth task.
+    cluster.lab.node(0).succeeds(&["settings", "rebalance=false"]);
     let clients = cluster.lab.clients(2);
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("back", "77021", 12));
     cluster.wait_for_sleepers("77021", 12);
