@@ -117,6 +117,15 @@ pub(super) async fn serve(
     snapshot: Snapshot,
     send: &mut impl Outgoing,
 ) -> Result<(), VolumeError> {
+    // Any node can ask, so a made-up snapshot must not displace the queued ones.
+    let store = &volume.store;
+    let is_unknown = volume.applied.borrow().is_some()
+        && store.is_mounted()
+        && !store.snapshots().contains(&snapshot)
+        && store.meta().hash_status(snapshot).is_none();
+    if is_unknown {
+        return unless_stalled(write_frame(send, &HashStatus::Failed)).await;
+    }
     let status = timeout(RESPONSE_DELAY_MAX, own_hash(volume, snapshot)).await;
     unless_stalled(write_frame(send, &status.unwrap_or(HashStatus::Pending))).await
 }
