@@ -3,8 +3,8 @@
 
     sudo examples/framework.py 'echo hello from $MESOS_SANDBOX' --count 3
 
-It needs only Python. From another host, pass --master and set BRAMBLE_TOKEN. For HTTPS, also set
-SSL_CERT_FILE to a file with the output of `bramble ca`.
+It needs only Python. Once the cluster has an administrator, set BRAMBLE_TOKEN. From another host, also
+pass --master with an HTTPS URL, and set SSL_CERT_FILE to a file with the output of `bramble ca`.
 """
 
 import argparse

@@ -15,17 +15,17 @@ const PRIVATE_MODE: u32 = 0o600;
 
 #[derive(Subcommand, Debug)]
 pub enum ClusterCommand {
-    /// Generate a bootstrap file and a join token
+    /// Generate a bootstrap file and join tokens
     ///
-    /// Writes NAME.founding and NAME.token. Start exactly one node with `bramble up --founding
-    /// FILE` to bootstrap the cluster, and all others with `bramble up --token TOKEN`. Nodes can
-    /// start in any order.
+    /// Writes NAME.founding, NAME.token for masters and NAME.agent-token for agents. Start exactly one node
+    /// with `bramble up --founding FILE` to bootstrap the cluster, and all others with `bramble up --token
+    /// TOKEN`. Nodes can start in any order. The tokens are valid until `bramble token rotate` or `bramble node rm`.
     New(NewArgs),
 }
 
 #[derive(Args, Debug)]
 pub struct NewArgs {
-    /// Cluster name, also used for the two file names
+    /// Cluster name, also used for the file names
     #[arg(default_value = "home")]
     name: String,
     /// Output directory (created if missing)
@@ -39,8 +39,9 @@ pub fn run(command: ClusterCommand, as_json: bool) -> Result<u8> {
     std::fs::create_dir_all(&out).with_context(|| format!("failed to create {}", out.display()))?;
     let (bootstrap_path, token_path) =
         (out.join(format!("{name}.founding")), out.join(format!("{name}.token")));
+    let agent_path = out.join(format!("{name}.agent-token"));
     // `bramble-image flash` writes `NAME.founded` once an SD card has the bootstrap file.
-    for path in [&bootstrap_path, &token_path, &out.join(format!("{name}.founded"))] {
+    for path in [&bootstrap_path, &token_path, &agent_path, &out.join(format!("{name}.founded"))] {
         if path.symlink_metadata().is_ok() {
             bail!(
                 "{} already exists and may be the only copy of a cluster's keys. Choose \
@@ -51,7 +52,11 @@ pub fn run(command: ClusterCommand, as_json: bool) -> Result<u8> {
     }
     let text = bootstrap.token.to_string();
     write_new(&bootstrap_path, bootstrap.render().expose())?;
-    if let Err(error) = write_new(&token_path, format!("{text}\n").as_bytes()) {
+    let agent_text = bootstrap.token.for_agents().to_string();
+    let tokens = [(&token_path, &text), (&agent_path, &agent_text)];
+    if let Err(error) =
+        tokens.iter().try_for_each(|(path, text)| write_new(path, format!("{text}\n").as_bytes()))
+    {
         // The bootstrap file is useless without the token, and nobody has seen it yet.
         let _ = std::fs::remove_file(&bootstrap_path);
         return Err(error);
@@ -60,6 +65,7 @@ pub fn run(command: ClusterCommand, as_json: bool) -> Result<u8> {
         print_json(&json!({
             "name": name, "cluster": bootstrap.cluster_id, "token": text,
             "foundingFile": bootstrap_path, "tokenFile": token_path,
+            "agentToken": agent_text, "agentTokenFile": agent_path,
         }))?;
         return Ok(0);
     }
@@ -67,8 +73,9 @@ pub fn run(command: ClusterCommand, as_json: bool) -> Result<u8> {
     print(&format!(
         "{bootstrap_path} bootstraps cluster \"{name}\" ({id}) and contains its master key.\nUse \
          it on exactly ONE node, which deletes it after use:\n    bramble up --founding \
-         {bootstrap_path}\n{token_path} contains the join token for all other nodes:\n    bramble up \
-         --token {text}\nNodes can start in any order.\n",
+         {bootstrap_path}\n{token_path} contains the join token for the other masters:\n    bramble up \
+         --token {text}\n{agent_path} contains the join token for agents, which only run apps.\nNodes can start in any order.\n",
+        agent_path = agent_path.display(),
         id = bootstrap.cluster_id,
     ))?;
     Ok(0)

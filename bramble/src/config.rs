@@ -30,6 +30,7 @@ const CONFIG_FILE: &str = "/etc/bramble/bramble.toml";
 pub const DATA_DIR: &str = table::DATA_DIR.declaration.default;
 /// Origin of a setting that was not set explicitly.
 const DEFAULT_ORIGIN: &str = "default";
+const FLAG_ORIGIN: &str = "flag";
 
 /// Unparsed setting values, each with its origin.
 pub struct Settings {
@@ -53,6 +54,10 @@ pub struct NodeConfig {
     /// The name was not set by the user and defaults to the hostname.
     pub default_name: bool,
     pub token: Option<JoinToken>,
+    /// The settings file that has the token, and the token as it is written there.
+    pub token_in_file: Option<(PathBuf, Secret)>,
+    /// The values of the secret settings.
+    pub secret_values: Vec<Secret>,
     pub bootstrap_file: Option<PathBuf>,
     pub join: Option<String>,
     pub advertise_host: Option<String>,
@@ -114,7 +119,7 @@ impl Settings {
                 _ => args.flags.0.get(key).cloned(),
             };
             let setting = if let Some(value) = flag {
-                (value, "flag".to_string())
+                (value, FLAG_ORIGIN.to_string())
             } else if let Some(value) = variable(&name) {
                 (value, name)
             } else if let Some(value) = file.get(key) {
@@ -190,6 +195,11 @@ impl Settings {
             name: self.name()?,
             default_name: self.value(table::NAME)?.is_empty(),
             token: self.token()?,
+            token_in_file: self.token_in_file(),
+            secret_values: table::of_nodes()
+                .filter(|setting| setting.is_secret && !self.get(setting.name).is_empty())
+                .map(|setting| Secret::new(self.get(setting.name).into()))
+                .collect(),
             bootstrap_file: self.value(table::FOUNDING)?,
             join: self.value(table::JOIN)?,
             advertise_host: self.value(table::ADVERTISE_HOST)?,
@@ -270,7 +280,7 @@ impl Settings {
         match self.values.get("token") {
             Some((value, origin)) if value.trim().is_empty() && origin != DEFAULT_ORIGIN => bail!(
                 "token ({origin}) is empty. Set --token to the output of `bramble token` on \
-                 an existing node, or omit it to create a new cluster"
+                 a master, or omit it to create a new cluster"
             ),
             Some((value, origin)) if origin != DEFAULT_ORIGIN => {
                 let token = value.parse().map_err(|error| anyhow!("token ({origin}): {error}"))?;
@@ -278,6 +288,13 @@ impl Settings {
             }
             _ => Ok(None),
         }
+    }
+
+    fn token_in_file(&self) -> Option<(PathBuf, Secret)> {
+        let (value, origin) = self.values.get(table::TOKEN.name)?;
+        let is_file =
+            ![DEFAULT_ORIGIN, FLAG_ORIGIN, &table::TOKEN.variable()].contains(&origin.as_str());
+        is_file.then(|| (origin.into(), Secret::new(value.trim().into())))
     }
 
     /// Returns the value for display, with secrets hidden.

@@ -111,7 +111,8 @@ check_options() {
             echo "The node will join the cluster of the token in $config; remove that line to create a new one"
         return
     fi
-    [ ! -d /var/lib/bramble/identity ] || grep -qsF "$token" "$config" ||
+    # The node has erased the token's secret, but the rest still names its cluster.
+    [ ! -d /var/lib/bramble/identity ] || grep -qsF "${token%-*}-" "$config" ||
         fail "this node already belongs to a cluster. To upgrade, omit --token; to move it, run 'bramble uninstall' first"
     BRAMBLE_TOKEN=$token "$1" up --print-config >/dev/null || fail "the settings are invalid. Nothing was installed"
 }

@@ -1,7 +1,7 @@
-# Prometheus configuration for a bramble cluster. Run as root on a node:
+# Prometheus configuration for a bramble cluster. Run as root on a master:
 #
 #   bramble user create prometheus --no-password
-#   bramble user token prometheus scrape > bramble.token
+#   bramble user token prometheus scrape --permanent > bramble.token
 #   bramble ca > bramble-ca.pem
 #
 # Put both files and alerts.yml next to this file, and make the token readable only by Prometheus. Then run:

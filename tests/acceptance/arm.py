@@ -27,9 +27,18 @@ def run(work):
         pi = pool.submit(update_pi_3, cards["pi"])
         smoke_test(lan, cards["arm64-uefi"], UEFI_MACHINE)
         smoke_test(lan, cards["pi5"], [*arm64(512, "cortex-a76"), *pi_5_kernel(cards["pi5"])])
-        image.update_previous_release(lan, "arm64-uefi", UEFI_MACHINE, release.bramble())
+        update_previous_release(lan)
         pi.result()
     restart_pi_3_without_card(cards["pi"])
+
+
+def update_previous_release(lan: Lan) -> None:
+    disk = flash(lan, release.bramble_image(), release.previous("arm64-uefi.img"), "old", "--open-api")
+    node = Node(lan, disk, UEFI_MACHINE).power_on()
+    node.wait_for_open_api()
+    client = workload.Client(release.bramble(), "--url", node.vm.url)
+    image.update_previous_release(node, client, "arm64-uefi")
+    node.cut_power()
 
 
 def smoke_test(lan, disk, qemu):

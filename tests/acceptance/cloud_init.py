@@ -158,7 +158,7 @@ def boot_pi(lan: network.Lan, architecture: str) -> Node:
 def claim(host: Node) -> workload.Client:
     fields = (f"code={SETUP_CODE}", f"user={workload.USER}", f"password={workload.PASSWORD}")
     form = [word for field in fields for word in ("--data-urlencode", field)]
-    status = execute("curl", "-sS", "-w", "%{http_code}", *form, f"http://{host.address}:8080/ui/first-user")
+    status = execute("curl", "-sSk", "-w", "%{http_code}", *form, f"https://{host.address}:8080/ui/first-user")
     assert status == "303", status
     client, fingerprint = workload.Client(release.bramble()), host.ssh("bramble ca --fingerprint").strip()
     login = ("login", f"https://{host.address}:8080", "--user", workload.USER, "--fingerprint", fingerprint)

@@ -1,8 +1,10 @@
 """The node image journey: three flashed nodes, from the first boot through a power cut and an update."""
 
 import contextlib
-import pathlib
+import hashlib
+import json
 import re
+import ssl
 import subprocess
 import time
 
@@ -13,9 +15,8 @@ import storage
 import timing
 import workload
 from lan import Lan
-from machine import OS
-from nodes import Node, flash, x86
-from steps import POLL_SECONDS, fetch, step, until
+from nodes import Node, flash, get_file, put_file, x86
+from steps import POLL_SECONDS, attempt, fetch, step, until
 from steps import run as execute
 
 # The clocks at power-on: before the kernel was built, correct, and beyond 32 bits of seconds.
@@ -31,7 +32,7 @@ def run(work):
     lan = Lan(work)
     timing.measure(lan)
     lan.start_registry()
-    update_previous_release(lan, "x86", x86(256), release.previous("bramble"))
+    update_without_ssh(lan)
 
     lan.ntp_enabled = False
     nodes, usb = boot_cluster(lan)
@@ -76,26 +77,45 @@ def run(work):
     workload.check_key(client)
     workload.check_container_network(client, addresses)
     follow_usb_device(client, usb)
+    check_erased_token(lan, nodes["n2"])
     for node in nodes.values():
         node.cut_power()
 
 
-def update_previous_release(lan: Lan, board: str, qemu: list[str], cli: pathlib.Path) -> None:
+def update_without_ssh(lan: Lan) -> None:
+    """The administrator of a card of the previous release updates it, and can log in afterwards."""
+    disk = flash(lan, release.bramble_image(), release.previous("x86.img"), "old")
+    node = Node(lan, disk, x86(256)).power_on()
+    create_first_user(node, "http")
+    url = f"https://{node.address}:8080"
+    ca = until("the CA", lambda: fetch(f"{url}/v1/bramble/https-authority", "-k", "-u", workload.CREDENTIALS))
+    fingerprint = hashlib.sha256(ssl.PEM_cert_to_DER_cert(json.loads(ca)["certificate"])).hexdigest()
+    login = ("login", url, "--user", workload.USER, "--fingerprint", fingerprint)
+    client = workload.Client(release.previous("bramble"))
+    client(*login, stdin=workload.PASSWORD)
+    update_previous_release(node, client, "x86")
+    client("settings", "update-grace=1s")
+    until("the refusal of a password over HTTP",
+          lambda: attempt("curl", "-s", "-u", workload.CREDENTIALS, f"{node.vm.url}/v2/apps").stdout,
+          lambda text: "allow-http-credentials" in text)
+    client = workload.Client(release.bramble())
+    client(*login, stdin=workload.PASSWORD)
+    client("logout", url)
+    node.cut_power()
+
+
+def update_previous_release(node: Node, client: workload.Client, board: str) -> None:
     """A card that was flashed with the previous release takes the released update file."""
-    disk = flash(lan, release.bramble_image(), release.previous(f"{board}.img"), "old", "--open-api")
-    node = Node(lan, disk, qemu).power_on()
-    node.wait_for_open_api()
-    client = workload.Client(cli, "--url", node.vm.url)
     volume = {"containerPath": "data", "mode": "RW", "persistent": {"size": 10}}
     command = f"echo {workload.NOTE} >> data/note; sync; cat data/note; exec sleep 10000"
     client.deploy({"id": "/kept", "cmd": command, "cpus": 0.1, "mem": 16,
                    "container": {"type": "MESOS", "volumes": [volume]}})
     until("the note", lambda: client.attempt("logs", "kept").stdout, lambda log: workload.NOTE in log)
     client("os", "update", release.artifact(f"{board}.update"), seconds=UPDATE_SECONDS_MAX)
-    assert node.vm.get(OS)[0]["slots"]["version"].startswith(release.VERSION), node.vm.get(OS)
+    (status,) = client.json("os", "status")
+    assert status["slots"]["version"].startswith(release.VERSION), status
     until("the notes from before and after the update", lambda: client.inside("kept", "cat data/note") or "",
           lambda notes: notes.count(workload.NOTE) >= 2)
-    node.cut_power()
     step(f"the previous release's {board} image is updated, and has kept its volume")
 
 
@@ -114,13 +134,26 @@ def boot_cluster(lan):
     return nodes, usb
 
 
-def create_first_user(node):
+def create_first_user(node: Node, scheme: str = "https") -> None:
     """Uses the one-time code on the node's screen."""
     code = until("the one-time code", lambda: re.search(r"setup code (\w{4}-\w{4}) ", node.vm.tail()))[1]
     assert fetch(f"{node.vm.url}/v2/apps") is None, "the API is open"
     form = f"code={code}&user={workload.USER}&password={workload.PASSWORD}"
-    status = execute("curl", "-sS", "-w", "%{http_code}", "-d", form, f"{node.vm.url}/ui/first-user")
+    url = f"{scheme}://{node.address}:8080/ui/first-user"
+    status = execute("curl", "-sSk", "-w", "%{http_code}", "-d", form, url)
     assert status == "303", status
+
+
+def check_erased_token(lan: Lan, node: Node) -> None:
+    """The token is nowhere on a card that has joined, and a reset does not create a second cluster."""
+    secret = (lan.work / "home.token").read_text().strip().rsplit("-", 1)[1]
+    node.cut_power()
+    assert attempt("grep", "-qaF", secret, node.disk).returncode == 1, "the card still has the token"
+    put_file(node.disk, "reset.txt", "x")
+    node.power_on()
+    until("status.txt", lambda: get_file(node.disk, "status.txt"),
+          lambda text: "waiting for a new join token" in text)
+    step("the token is erased, and a reset card waits for a new one")
 
 
 def log_in(node):

@@ -245,6 +245,8 @@ def join_with_binary(host):
     host.ssh(f"{INSTALL} --binary --token {token} --join files.test:7443")
     until("the new node", lambda: json.dumps(master.json("node", "resources")),
           lambda text: '"debian"' in text)
+    assert host.try_ssh(f"grep -rqF {token.rsplit('-', 1)[1]} /etc /var/lib/bramble /var/log").returncode == 1
     host.ssh(f"{INSTALL} && test ! -e /usr/bin/bramble")
+    host.ssh(f"{INSTALL} --token {token}")
     host.ssh("bramble uninstall --yes && ! ls /etc/systemd/system/bramble*")
     step("install.sh --binary --token has joined a cluster, and a second run keeps that method")

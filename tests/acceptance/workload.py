@@ -3,6 +3,7 @@
 import functools
 import json
 import os
+import pathlib
 import subprocess
 import sys
 import tempfile
@@ -14,6 +15,7 @@ from steps import attempt, fetch, output_of, run, step, until
 
 SERVICE_PORT, HOST_NAME = 10080, "shop.test"
 USER, PASSWORD = "ann", "ann-password"
+CREDENTIALS = f"{USER}:{PASSWORD}"
 NOTE = "written before the restart"
 
 
@@ -99,9 +101,11 @@ def check_job(client):
 
 def check_framework(client: Client, address: str) -> None:
     """Runs the example framework with the user's token. Every agent must already have the image."""
-    token, url = client("user", "token", USER, "framework").strip(), f"http://{address}:8080"
+    token, url = client("user", "token", USER, "framework").strip(), f"https://{address}:8080"
+    ca = pathlib.Path.home() / "cluster-ca.pem"
+    ca.write_text(client("ca"))
     example = (sys.executable, release.TOP / "examples/framework.py", "--master", url)
-    environment = {**os.environ, "BRAMBLE_TOKEN": token}
+    environment = {**os.environ, "BRAMBLE_TOKEN": token, "SSL_CERT_FILE": str(ca)}
     run(*example, "echo hello from a command", env=environment)
     until("the task's output", lambda: client.attempt("logs", "example-0"),
           lambda done: done.stdout == "hello from a command\n")
@@ -109,7 +113,7 @@ def check_framework(client: Client, address: str) -> None:
     run(*example, "cat /www/index.html", "--image", lan.IMAGE, env=environment)
 
     def completed() -> list[tuple[str, str]]:
-        listed = json.loads(fetch(f"{url}/frameworks", "-H", f"Authorization: Bearer {token}") or "{}")
+        listed = json.loads(fetch(f"{url}/frameworks", "--cacert", ca, "--oauth2-bearer", token) or "{}")
         return [(it["name"], it["principal"]) for it in listed.get("completed_frameworks", [])]
     until("both frameworks in the API", completed, lambda listed: listed == [("example", USER)] * 2)
     step("a framework on another host ran a command and a container image")

@@ -190,6 +190,9 @@ module Lab
       said, status = Open3.capture2e(bramble, 'cluster', 'new', CLUSTER, '--out', dir)
       raise Mistake, "failed to create the lab's keys: #{said}" unless status.success?
     end
+    # The keys of a lab that an earlier release has created have no token for agents.
+    for_agents = File.join(dir, "#{CLUSTER}.agent-token")
+    token = for_agents if !machine.founds? && File.exist?(for_agents)
     files = { 'bramble.toml' => machine.settings(File.read(token).strip) }
     files['founding.bramble'] = File.read(founding) if machine.founds?
     write_medium(media(dir), medium(dir, machine.name), archive(files))

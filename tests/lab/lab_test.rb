@@ -79,7 +79,8 @@ unless ENV.fetch('BRAMBLE', '').empty?
       File.open(path, 'rb') { |file| Gem::Package::TarReader.new(file).to_h { |e| [e.full_name, e.read] } }
     end
     token = File.read(File.join(dir, 'lab.token')).strip
-    check 'the token', [founder, agent].all? { |one| one['bramble.toml'].include?(token) }
+    check "the master's token", founder['bramble.toml'].include?(token)
+    check "the agent's token", agent['bramble.toml'].include?(File.read(File.join(dir, 'lab.agent-token')).strip)
     check 'the founding file', founder['founding.bramble'].include?(token) && agent.size == 1
     check 'the same keys again', File.binread(Lab.prepare(dir, machines[0])).include?(token)
     machines.each { |machine| Lab.forget(dir, machine.name) }

@@ -3,6 +3,7 @@
 
 use super::{DATA_DIR, NodeConfig, Settings};
 use anyhow::{Context, Result, ensure};
+use bramble_client::api::trial_data_dir;
 use bramble_protocol::executor::Isolation;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -27,12 +28,6 @@ const FIXED: [(&str, &str, &str); 6] = [
 ];
 const LISTEN_ADDRESSES: [&str; 4] = ["http", "chronos", "mesos", "quic"];
 
-fn default_data_dir(variable: impl Fn(&str) -> Option<String>) -> Option<String> {
-    let path = |name| variable(name).filter(|path| path.starts_with('/'));
-    let parent = path("XDG_DATA_HOME").or_else(|| Some(path("HOME")? + "/.local/share"))?;
-    Some(format!("{parent}/bramble-trial"))
-}
-
 impl NodeConfig {
     /// Points out this user's trial node to a command that acts on the default node. After `make run`, the
     /// user has never typed the flag.
@@ -40,7 +35,7 @@ impl NodeConfig {
     /// # Errors
     /// The trial node is the only one.
     pub fn mention_trial_node(&self, subcommand: &str) -> Result<()> {
-        let trial = default_data_dir(|key| std::env::var(key).ok());
+        let trial = trial_data_dir(|key| std::env::var(key).ok());
         if self.data_dir == Path::new(DATA_DIR)
             && trial.is_some_and(|path| Path::new(&path).exists())
         {
@@ -63,7 +58,7 @@ impl Settings {
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<()> {
         if self.is_default("data-dir") {
-            let directory = default_data_dir(variable)
+            let directory = trial_data_dir(variable)
                 .context("HOME is not set. Choose a directory with --data-dir")?;
             self.replace_default("data-dir", directory);
         }

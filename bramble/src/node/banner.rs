@@ -1,21 +1,22 @@
 //! Messages printed when a node starts and stops.
 
 use crate::config::NodeConfig;
-use crate::node::master::Master;
+use bramble_client::api::{Client, Target};
 use bramble_core::model::{HostAlert, NodeRole};
+use bramble_protocol::operations as op;
 use std::io::{IsTerminal, stdout};
 use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// An example app that is short enough to fit on one command line.
 const HELLO: &str = include_str!("../../../examples/hello.json").trim_ascii();
 
+/// How long the banner waits for a leader to issue the join token and the setup code.
+const SECRETS_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Returns the startup banner.
-pub fn up(
-    config: &NodeConfig,
-    role: NodeRole,
-    http: SocketAddr,
-    master: Option<&Master>,
-) -> String {
+pub async fn up(config: &NodeConfig, role: NodeRole, http: SocketAddr) -> String {
     if super::restricted::is_restricted(config) {
         return format!(
             "bramble restricted agent {} is up; check it with `bramble node ls` on another node\n",
@@ -27,23 +28,36 @@ pub fn up(
     }
     let url = format!("http://{}", display_address(http));
     let example = format!("curl -i -H 'Content-Type: application/json' -d '{HELLO}' {url}/v2/apps");
+    // Secrets are only printed to a terminal, because more people can read logs than may administer the cluster.
+    let client =
+        Target::socket(&config.run_dir).filter(|_| stdout().is_terminal()).map(Client::new);
+    let code = async {
+        Some(client.as_ref()?.call(op::GetSetupCode::new()).await.ok()?.parse().ok()?.code)
+    };
+    let token = async {
+        Some(client.as_ref()?.call(op::GetJoinToken::new()).await.ok()?.parse().ok()?.token)
+    };
+    let (code, token) =
+        timeout(SECRETS_TIMEOUT, async { tokio::join!(code, token) }).await.unwrap_or_default();
+    let setup = code.map(|code| {
+        format!("setup  {code} creates the first administrator at {url}/ui/login?setup=true\n")
+    });
+    let setup = setup.unwrap_or_default();
     if !config.isolation.has_containers() {
-        return trial(config, &url, &example);
+        return trial(config, &url, &example) + &setup;
     }
     let api_line = if config.open_api {
         "API    unauthenticated (--open-api): anyone who can reach it can run code as root"
     } else {
-        "API    open to this host; remote access requires a user (bramble user create)"
+        "API    root on this host manages apps until an administrator exists; others log in over HTTPS"
     };
-    // The token is only printed to a terminal, because more people can read logs than may add
-    // nodes. A master that has just joined receives the token a moment later.
-    let join = match master.and_then(Master::token).filter(|_| stdout().is_terminal()) {
-        Some(token) => format!("bramble up --token {token}"),
-        None => "run `bramble token` as root to get the join token".into(),
+    let join = match token {
+        Some(token) => format!("within 24 hours: bramble up --token {token}"),
+        None => "run `bramble token` as root to get a join token".into(),
     };
     format!(
         "bramble {version} is up: {url}\n{api_line}\nsocket {socket} (root only)\njoin   \
-         {join}\ntry    {example}\n",
+         {join}\ntry    {example}\n{setup}",
         version = env!("CARGO_PKG_VERSION"),
         socket = config.run_dir.join("bramble.sock").display(),
     )
@@ -54,13 +68,14 @@ fn trial(config: &NodeConfig, url: &str, example: &str) -> String {
     format!(
         "bramble {version} is up in TRIAL MODE: {url}\n\
          tasks  plain processes of this user, without isolation or limits; apps with images wait\n\
-         API    open to this user on this host; no node can join\n\
+         API    open to this user on this host until an administrator exists; no node can join\n\
          data   {data}\n\
          try    {example}\n\
-         logs   {program} --url {url} logs hello\n\
+         logs   {program} --run-dir {run} logs hello\n\
          stop   {program} down --isolation none --data-dir {data}\n",
         version = env!("CARGO_PKG_VERSION"),
         data = config.data_dir.display(),
+        run = config.run_dir.display(),
         program = std::env::current_exe().unwrap_or_else(|_| "bramble".into()).display(),
     )
 }

@@ -212,7 +212,7 @@ pub async fn superseded(master: &Master, finder: &PeerFinder, local_id: &NodeId)
 
 /// Re-executes the process with the same arguments, which closes all open files.
 pub fn reexec() -> anyhow::Error {
-    let arguments = std::env::args_os().skip(1);
+    let arguments = super::used_secrets::ARGUMENTS.iter().skip(1);
     let error = Command::new("/proc/self/exe").args(arguments).exec();
     anyhow::Error::new(error).context("failed to restart the node")
 }

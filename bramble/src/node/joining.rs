@@ -5,7 +5,7 @@ use super::waiting::JoinProgress;
 use crate::config::NodeConfig;
 use anyhow::{Context, Result, bail};
 use bramble_client::signals::ShutdownSignals;
-use bramble_core::model::NodeRole;
+use bramble_core::model::{NodeRole, TokenRole};
 use bramble_master::membership::bootstrap::{self, Keys};
 use bramble_net::{
     Identity, JoinError, JoinToken, JoiningNode, NodeKey, cluster_id_of, join, join_from, peer_of,
@@ -37,7 +37,7 @@ pub async fn keys(
     let directory = bootstrap::identity_dir(&config.data_dir);
     if let Some(existing) = Identity::load(&directory)? {
         check_role(config, &existing, role)?;
-        if let Some(token) = &config.token {
+        if let Some(token) = config.token.as_ref().filter(|token| !token.is_erased()) {
             log_unused_token(&existing, token, config)?;
         }
         return Ok(match role {
@@ -49,18 +49,24 @@ pub async fn keys(
         if role == NodeRole::Agent {
             bail!(
                 "this node has not joined a cluster yet. Pass --token with the output of \
-                 `bramble token` on an existing node"
+                 `bramble token --role agent` on a master"
             );
         }
         if let Some(seed) = &config.join {
             bail!(
                 "--join {seed} requires --token, because this node has not joined a cluster \
-                 yet. Run `bramble token` on an existing node, or omit --join to create a \
+                 yet. Run `bramble token` on a master, or omit --join to create a \
                  new cluster"
             );
         }
         return Ok(Keys::load_or_create(&config.data_dir, role)?);
     };
+    if token.is_erased() {
+        bail!(
+            "this node needs a new join token, because its last one was erased after use. Set token to the \
+             output of `bramble token` on a master, or remove it to create a new cluster"
+        );
+    }
     let key = NodeKey::load_or_create(&Identity::key_path(&directory))?;
     let (identity, name) =
         request_admission(config, role, finder, token, key, signals, false).await?;
@@ -101,6 +107,14 @@ fn log_unused_token(identity: &Identity, token: &JoinToken, config: &NodeConfig)
         config.data_dir.display()
     );
     Ok(())
+}
+
+/// Returns whether the node has joined as an agent, or has a token that admits only agents.
+pub fn is_agent(config: &NodeConfig) -> bool {
+    match Identity::load(&bootstrap::identity_dir(&config.data_dir)) {
+        Ok(Some(identity)) => peer_of(&identity.certificate).is_ok_and(|peer| !peer.is_master()),
+        _ => config.token.as_ref().is_some_and(|token| token.role != TokenRole::Master),
+    }
 }
 
 /// Checks that the node was created with the role that it is being started in.
@@ -214,7 +228,7 @@ pub async fn request_admission(
             if masters.is_empty()
                 && !finder.has_mdns()
                 && config.join.is_none()
-                && !token.is_restricted
+                && !token.role.is_restricted()
             {
                 bail!("no master is known and mDNS is unavailable. Use --join HOST:PORT");
             }

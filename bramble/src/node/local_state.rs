@@ -63,11 +63,11 @@ pub fn bind_sink(agent: Arc<SetOnce<AgentHandle>>) -> BindSink {
     })
 }
 
-/// Returns the TLS configuration source for the API of an agent-only node. It uses the certificates
-/// that the agent received from the leader.
+/// Returns the TLS configuration source for the API of an agent-only node. The leader sends certificates
+/// only until all masters can take a connection that the agent passes through.
 pub fn https(agent: Arc<SetOnce<AgentHandle>>) -> TlsSource {
     let cache = Mutex::new((BTreeMap::new(), None));
-    Arc::new(move || {
+    Arc::new(move |_| {
         let (certificates, mut cache) = (agent.get()?.api_certificates(), cache.lock());
         if cache.0 != certificates {
             let config = web_server_by_host(
@@ -75,7 +75,7 @@ pub fn https(agent: Arc<SetOnce<AgentHandle>>) -> TlsSource {
             );
             *cache = (certificates, config.ok());
         }
-        cache.1.clone()
+        cache.1.clone().filter(|_| !cache.0.is_empty())
     })
 }
 

@@ -38,7 +38,7 @@ use bramble_master_api::log_levels::LogLevels;
 use bramble_master_api::{
     self as api, Api, ApiConfig, ControlPlane, Listeners, LocalStateSource, ServeError,
 };
-use bramble_net::{Alpn, Endpoint, JoinToken, Link, Links, serve_join};
+use bramble_net::{Alpn, Endpoint, Link, Links, serve_join};
 use bramble_protocol::journal::{Activity, NodeStart, Record};
 use parking_lot::Mutex;
 use std::path::PathBuf;
@@ -96,7 +96,6 @@ pub struct Master {
     store: Arc<Store>,
     consensus: Arc<Consensus>,
     terms: Arc<Terms>,
-    ca: Arc<Authority>,
     peer_server: Arc<PeerServer>,
     provisional: Arc<Provisional>,
     callers: Arc<Callers>,
@@ -332,7 +331,7 @@ impl Master {
             store: store.clone(),
             leader_state: terms.leader_state(),
             streams: terms.clone(),
-            tls: Arc::new(move || https.config()),
+            tls: Arc::new(move |agent| https.config(agent)),
             masters: Arc::new(peer_masters),
             local_state: config.local_state,
             levels: config.levels,
@@ -352,7 +351,6 @@ impl Master {
             store,
             consensus,
             terms,
-            ca: authority,
             peer_server,
             provisional,
             callers,
@@ -432,11 +430,6 @@ impl Master {
     /// Returns a router for the key-value requests of this node's tasks.
     pub fn key_router(&self, links: Arc<Links>) -> Router {
         Router::new(Some(self.keys.clone()), self.leader_route.clone(), links)
-    }
-
-    /// Returns the join token, if this master has it yet.
-    pub fn token(&self) -> Option<JoinToken> {
-        self.ca.token().ok().filter(|_| !self.store.read(State::is_rotation_due))
     }
 
     /// Returns the cluster's settings for a node, once this master has them.
@@ -534,8 +527,12 @@ async fn bootstrap_cluster(
     };
     let role = config.keys.role().map_err(|e| MasterError::Keys(Box::new(e)))?;
     let bootstrap_node = bootstrap.bootstrap_node(&config.keys.identity, &config.name, role);
-    let command =
-        Command::Bootstrap { cluster: bootstrap.cluster(&config.keys.cluster_id), bootstrap_node };
+    let mut cluster = bootstrap.cluster(&config.keys.cluster_id);
+    // Only the token of a bootstrap file has been handed out. Other nodes join with issued tokens.
+    if !Provisional::of(&config.data_dir).is_active() {
+        cluster.join_secret_sha256.clear();
+    }
+    let command = Command::Bootstrap { cluster, bootstrap_node };
     match consensus.propose(command).await {
         Ok(_) => {}
         Err(ProposeError::Rejected(Rejection::AlreadyBootstrapped)) => return Ok(()),

@@ -21,6 +21,7 @@ mod reset_identity;
 mod restricted;
 mod run_marker;
 mod uninstall;
+mod used_secrets;
 mod waiting;
 mod watchdog;
 
@@ -41,13 +42,13 @@ use bramble_agent::{AgentHandle, streams};
 use bramble_client::signals::ShutdownSignals;
 use bramble_core::model::NodeRole;
 use bramble_master::kv::{Endpoints, Router};
-use bramble_master::masters::{Masters, RemoteMasters};
+use bramble_master::masters::{Masters, Relayed, RemoteMasters, serve_forwarded_by_master};
 use bramble_master::membership::bootstrap::identity_dir;
 use bramble_master_api::artifact_store::Artifacts;
 use bramble_master_api::{self as api, ApiConfig, LocalAccess};
 use bramble_net::{
     Alpn, Announcement, CloseReason, Directory, Endpoint, EndpointOptions, Identity, Link, Links,
-    NodeKey, Port,
+    NodeKey, Peer, Port,
 };
 use log_levels::Levels;
 use peer_finder::PeerFinder;
@@ -55,7 +56,7 @@ use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
-use tokio::sync::SetOnce;
+use tokio::sync::{SetOnce, mpsc};
 
 /// Number of runtime worker threads: enough to use two cores, while keeping the footprint small.
 const WORKER_THREADS: usize = 2;
@@ -95,13 +96,19 @@ fn share_heap() {
 
 /// Runs a node in `role` until it shuts down.
 pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) -> Result<u8> {
+    used_secrets::hide_arguments(&config.secret_values);
     let mut signals = ShutdownSignals::listen()?;
     let _claim = directories::claim(&config)?;
     reset_identity::check(&config.data_dir)?;
     key_files::repair(&config.data_dir);
     api_port::restore(&mut config);
     let is_restricted = restricted::is_restricted(&config);
-    let role = if is_restricted && role == NodeRole::Full { NodeRole::Agent } else { role };
+    let role = if role == NodeRole::Full && joining::is_agent(&config) {
+        tracing::info!("starting as an agent, because the node's join token admits no master");
+        NodeRole::Agent
+    } else {
+        role
+    };
     if is_restricted {
         restricted::close_api(&mut config);
     }
@@ -155,6 +162,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     }
     key_files::save(&config.data_dir);
     let identity = keys.identity.clone();
+    used_secrets::erase_token(&config, &identity);
     endpoint.set_identity(identity.clone())?;
     endpoint.persist_in(&identity_dir(&config.data_dir))?;
     let local_id = identity.key.node_id();
@@ -197,7 +205,9 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     // Only a master-only node needs this client, because an agent serves OS requests itself.
     let system =
         (role == NodeRole::Master).then(|| Arc::new(streams::InitClient::new(&config.data_dir)));
-    let components = Components { master: master.clone(), agent: agents.clone(), system, is_trial };
+    let (relay, relayed) = mpsc::channel(api::RELAYED_WAITING_MAX);
+    let components =
+        Components { master: master.clone(), agent: agents.clone(), system, relay, is_trial };
     let accept_task = tokio::spawn(accept_links(endpoint.clone(), directory.clone(), components));
     let agent = match role {
         NodeRole::Master => None,
@@ -224,6 +234,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         Relay::start(RelayConfig {
             api,
             listeners,
+            relayed,
             key: &identity.key,
             masters,
             links,
@@ -247,7 +258,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     };
     bootstrap::withdraw_candidacy_later(candidacy);
     run_marker::mark_running(&config.data_dir);
-    let mut banner = banner::up(&config, role, http, master.as_deref());
+    let mut banner = banner::up(&config, role, http).await;
     if let Some(agent) = agents.get() {
         banner.extend(agent.check_failures().await.iter().map(banner::not_ready));
     }
@@ -344,12 +355,14 @@ struct Components {
     agent: Arc<SetOnce<AgentHandle>>,
     /// Set only on a node without an agent.
     system: Option<Arc<streams::InitClient>>,
+    /// Passes the masters' requests to the API of a node without a master.
+    relay: mpsc::Sender<Relayed>,
     is_trial: bool,
 }
 
 /// Accepts links from other nodes and dispatches each to its component.
 async fn accept_links(endpoint: Arc<Endpoint>, directory: Arc<Directory>, components: Components) {
-    let Components { master, agent, system, is_trial } = components;
+    let Components { master, agent, system, relay, is_trial } = components;
     let own_id = endpoint.identity().map(|identity| identity.key.node_id());
     while let Some(link) = endpoint.accept().await {
         if link.peer.is_some() {
@@ -389,6 +402,12 @@ async fn accept_links(endpoint: Arc<Endpoint>, directory: Arc<Directory>, compon
             }
             (Some(master), Alpn::Agent | Alpn::Raft | Alpn::Join | Alpn::Api | Alpn::Kv) => {
                 master.handle_link(link).await;
+            }
+            (None, Alpn::Api)
+                if link.peer.as_ref().is_some_and(Peer::is_master)
+                    && !is_removed(&directory, &link) =>
+            {
+                tokio::spawn(serve_forwarded_by_master(link, relay.clone()));
             }
             _ => link.connection.close(1u32.into(), b"this node does not answer that"),
         }

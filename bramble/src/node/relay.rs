@@ -3,13 +3,12 @@
 //! Its only state is the node's own tasks, which it serves only while no master is reachable.
 
 use bramble_core::model::{AgentId, NodeId, State};
-use bramble_master::masters::Masters;
+use bramble_master::masters::{Masters, Relayed};
 use bramble_master::store::Store;
 use bramble_master::streams::{AgentStream, OpenStream, StreamError, StreamFuture};
 use bramble_master_api::log_levels::LogLevels;
 use bramble_master_api::{
-    self as api, Api, ApiConfig, Listeners, LocalStateSource, RELAYED_WAITING_MAX, ServeError,
-    TlsSource,
+    self as api, Api, ApiConfig, Listeners, LocalStateSource, ServeError, TlsSource,
 };
 use bramble_net::{CloseReason, Links, NodeKey};
 use bramble_protocol::message::StreamRequest;
@@ -23,6 +22,8 @@ use tokio_util::sync::CancellationToken;
 pub struct RelayConfig<'a> {
     pub api: ApiConfig,
     pub listeners: Listeners,
+    /// The requests about this node that masters have authorized.
+    pub relayed: mpsc::Receiver<Relayed>,
     pub key: &'a NodeKey,
     pub masters: Arc<dyn Masters>,
     /// The links through which this node reaches its local agent.
@@ -57,10 +58,8 @@ impl Relay {
             dismissal: config.dismissal,
             control_plane: None,
         };
-        // Other nodes never forward requests to a node that is not a master.
-        let (_, relayed) = mpsc::channel(RELAYED_WAITING_MAX);
         let stop = CancellationToken::new();
-        let serving = api::serve(api, config.api, config.listeners, relayed, stop.clone());
+        let serving = api::serve(api, config.api, config.listeners, config.relayed, stop.clone());
         Relay { stop, api: tokio::spawn(serving) }
     }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub fn is_restricted(config: &NodeConfig) -> bool {
     match Identity::load(&identity_dir(&config.data_dir)) {
         Ok(Some(identity)) => peer_of(&identity.certificate).is_ok_and(|peer| peer.is_restricted),
-        _ => config.token.as_ref().is_some_and(|token| token.is_restricted),
+        _ => config.token.as_ref().is_some_and(|token| token.role.is_restricted()),
     }
 }
 

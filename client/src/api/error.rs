@@ -77,6 +77,11 @@ pub enum ClientError {
     TokenRefused { target: String, variable: &'static str },
     #[error("your session on {target} has expired. Log in again with `{}`", Operation::Login { url: target.clone() })]
     SessionExpired { target: String },
+    #[error(
+        "{variable} is not sent to {target}, because plain HTTP would expose it to the network. Set \
+         {fingerprint} to the output of `bramble ca --fingerprint` on a node"
+    )]
+    PlainToken { target: String, variable: &'static str, fingerprint: &'static str },
     #[error("connection lost")]
     Http(#[source] hyper::Error),
     #[error("failed to build the request")]

@@ -187,6 +187,7 @@ mod tests {
             user: "joe".into(),
             token_name: "login".into(),
             token: "token".into(),
+            socket: None,
             authority: certificate_of(&String::from_utf8_lossy(pem.expose())).expect("a CA"),
             nodes: KnownNodes {
                 names: vec!["pi-1".into(), "pi-2".into()],

@@ -2,6 +2,7 @@
 
 use super::login::fingerprint;
 use bramble_io::{AnyCertificate, certificate_pem};
+use bramble_protocol::ROUTE_CERTIFICATE_NAME;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::pem::PemObject;
@@ -38,9 +39,12 @@ fn verifier_for_ca(ca: CertificateDer<'_>) -> io::Result<AnyNameVerifier> {
 /// Returns whether the peer's certificate is valid for one of these names.
 pub fn names_any(stream: &TlsStream<TcpStream>, names: &[String]) -> bool {
     let leaf = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-    let Some(Ok(leaf)) = leaf.map(ParsedCertificate::try_from) else { return false };
-    let mut names = names.iter().filter_map(|name| ServerName::try_from(name.as_str()).ok());
-    names.any(|name| verify_server_name(&leaf, &name).is_ok())
+    leaf.is_some_and(|leaf| names.iter().any(|name| has_name(leaf, name)))
+}
+
+fn has_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
+    let parsed = ParsedCertificate::try_from(certificate).ok().zip(ServerName::try_from(name).ok());
+    parsed.is_some_and(|(certificate, name)| verify_server_name(&certificate, &name).is_ok())
 }
 
 /// Returns the cluster's new CA (PEM), if the known CA cross-signed it.
@@ -100,7 +104,7 @@ async fn connect(
     TlsConnector::from(Arc::new(config)).connect(name, stream).await
 }
 
-/// Accepts any certificate signed by the CA, because nodes may be reached by names that are not in
+/// Accepts any certificate of the CA that is not a route's, because nodes may be reached by names that are not in
 /// their certificates.
 #[derive(Debug)]
 struct AnyNameVerifier(Arc<WebPkiServerVerifier>);
@@ -114,7 +118,10 @@ impl ServerCertVerifier for AnyNameVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
+        use rustls::CertificateError::{InvalidPurpose, NotValidForName, NotValidForNameContext};
+        if has_name(end_entity, ROUTE_CERTIFICATE_NAME) {
+            return Err(Error::InvalidCertificate(InvalidPurpose));
+        }
         match self.0.verify_server_cert(end_entity, intermediates, name, ocsp, now) {
             // The chain is checked before the name.
             Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {

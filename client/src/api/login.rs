@@ -30,6 +30,9 @@ pub struct Login {
     pub authority: String,
     #[serde(default)]
     pub nodes: KnownNodes,
+    /// The socket of this host's node, if that is an agent of the cluster. Commands send the token there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub socket: Option<PathBuf>,
 }
 
 /// The nodes of a login's cluster.

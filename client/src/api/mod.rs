@@ -58,7 +58,7 @@ pub type Body = BoxBody<Bytes, std::io::Error>;
 /// The address of the API.
 #[derive(Clone, Debug)]
 pub enum Target {
-    /// The local node's Unix socket, which root can always use for administration.
+    /// The local node's Unix socket. On a master, it needs no login.
     Socket(PathBuf),
     /// `host:port` of any node.
     Tcp(String),
@@ -72,7 +72,7 @@ pub enum Target {
 
 impl Target {
     /// Selects the first available target: `url` (from the flag or `BRAMBLE_URL`), the local node's
-    /// socket, the most recent login, or the default address.
+    /// socket, the most recent login, the socket of the user's trial node, or the default address.
     pub fn choose(url: Option<&str>, run_dir: &Path) -> Result<Self> {
         if let Some(url) = url {
             return Ok(Self::from_url(url, &Logins::read()?)?);
@@ -82,7 +82,8 @@ impl Target {
         }
         let login = Logins::read()?.logins.into_iter().next();
         let login = login.map(|login| Target::Https(login.into()));
-        Ok(login.unwrap_or_else(|| Target::Tcp("127.0.0.1:8080".into())))
+        let trial = || Self::socket(&Path::new(&trial_data_dir(variable)?).join("run"));
+        Ok(login.or_else(trial).unwrap_or_else(|| Target::Tcp("127.0.0.1:8080".into())))
     }
 
     /// Returns the local node's socket, if it exists.
@@ -125,6 +126,18 @@ impl Target {
             }
         }
     }
+}
+
+/// Returns the default data directory of the user's trial node.
+pub fn trial_data_dir(variable: impl Fn(&str) -> Option<String>) -> Option<String> {
+    let path = |name| variable(name).filter(|path| path.starts_with('/'));
+    let parent = path("XDG_DATA_HOME").or_else(|| Some(path("HOME")? + "/.local/share"))?;
+    Some(format!("{parent}/bramble-trial"))
+}
+
+/// Returns the login that was made for the agent with this socket.
+fn login_of_agent(socket: &Path) -> Option<Login> {
+    Logins::read().ok()?.logins.into_iter().find(|login| login.socket.as_deref() == Some(socket))
 }
 
 fn variable(name: &str) -> Option<String> {
@@ -194,7 +207,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Transport for T {}
 
 impl Client {
     pub fn new(target: Target) -> Self {
-        let token = variable(TOKEN_VARIABLE).filter(|_| !matches!(target, Target::Socket(_)));
+        let token = match &target {
+            Target::Socket(path) => login_of_agent(path).map(|login| login.token),
+            _ => variable(TOKEN_VARIABLE),
+        };
         Self { target, authorization: token.as_deref().map(bearer), session: Arc::default() }
     }
 
@@ -237,6 +253,20 @@ impl Client {
             }
             Target::Tcp(address) => {
                 let stream = bramble_io::connect(address).await.map_err(unreachable)?;
+                let (local, peer) = (
+                    stream.local_addr().map_err(unreachable)?,
+                    stream.peer_addr().map_err(unreachable)?,
+                );
+                if self.authorization.is_some()
+                    && !peer.ip().is_loopback()
+                    && peer.ip() != local.ip()
+                {
+                    return Err(ClientError::PlainToken {
+                        target: self.target.name(),
+                        variable: TOKEN_VARIABLE,
+                        fingerprint: FINGERPRINT_VARIABLE,
+                    });
+                }
                 keep_alive(&stream);
                 Ok(Connection { io: Box::new(stream), host: address.clone(), token: None })
             }
@@ -311,6 +341,13 @@ impl Client {
             Ok((headers, value))
         } else if status == StatusCode::UNAUTHORIZED && uses_token {
             let target = self.target.name();
+            if let Target::Socket(path) = &self.target
+                && let Some(login) = login_of_agent(path)
+            {
+                return Err(ClientError::SessionExpired {
+                    target: format!("https://{}", login.address),
+                });
+            }
             Err(match variable(TOKEN_VARIABLE) {
                 Some(_) => ClientError::TokenRefused { target, variable: TOKEN_VARIABLE },
                 None => ClientError::SessionExpired { target },

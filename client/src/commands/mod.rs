@@ -199,7 +199,7 @@ pub enum ClientCommand {
         after_help = "Examples:\n  bramble settings\n  bramble settings dropout-tolerance=30s\n  bramble settings cluster-address=192.168.1.250\n  bramble settings webhook=https://chat.example.com/hooks/KEY"
     )]
     Settings(cluster::settings::SettingsArgs),
-    /// Print or rotate the join token, or create an agent token
+    /// Create or revoke the tokens with which nodes join
     Token(cluster::members::TokenArgs),
     /// Rotate the cluster's keys
     #[command(subcommand)]

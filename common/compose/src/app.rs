@@ -104,8 +104,6 @@ pub(crate) struct AppDraft {
     pub named_networks: Vec<String>,
     /// The networks that the app joins, in the order in which its DNS queries search them.
     pub memberships: Vec<Membership>,
-    /// Whether the app finds others as in Docker, instead of through service ports.
-    pub uses_networks: bool,
     pub published: Vec<Port>,
     /// Ports that only other containers use.
     pub exposed: Vec<Port>,

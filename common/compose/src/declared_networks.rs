@@ -39,7 +39,6 @@ impl<'a> ProjectNetworks<'a> {
     ) -> Result<(), TranslateError> {
         let location = format!("services.{}.networks", draft.name);
         let mut references = references(service.get("networks"), &location)?;
-        draft.uses_networks = true;
         if draft.network_mode != NetworkMode::Default || !draft.named_networks.is_empty() {
             let location = format!("services.{}.network_mode", draft.name);
             if !references.is_empty() {

@@ -3,14 +3,12 @@
 //! `load` combines the files of a Compose project, and `support` reports the keys that have no
 //! effect. Every container then becomes an `AppDraft`. The `run` and `compose` modules populate it
 //! by applying `docker run` options; Compose keys are mapped to the same options. `networks` then
-//! lets the apps reach each other by their Docker names, or `bridge` does for `docker run` without a
-//! network. `translate` checks the result, and `planner` completes it.
+//! lets the apps reach each other by their Docker names. `translate` checks the result, and `planner` completes it.
 //! This crate performs no I/O of its own.
 
 mod amounts;
 mod app;
 mod apply_option;
-mod bridge;
 mod build;
 mod cluster;
 mod compose;
@@ -129,12 +127,17 @@ pub struct ParsedRunArgs {
     pub words: Vec<String>,
 }
 
-/// Parses the arguments of `docker run` without translating them.
+/// Parses the arguments of `docker run` without translating them, and reads the files and
+/// variables that they name.
 ///
 /// # Errors
 /// Docker would also reject the arguments.
-pub fn split_run(words: &[String]) -> Result<ParsedRunArgs, TranslateError> {
-    run::split(words)
+pub fn split_run(
+    words: &[String],
+    variable: Lookup<'_>,
+    read: ReadFile<'_>,
+) -> Result<ParsedRunArgs, TranslateError> {
+    run::split(words, variable, read)
 }
 
 /// Converts a project name into the name of its group, without a leading slash.
@@ -233,7 +236,6 @@ fn finish(
     let mut used_ports = published::PortSet::new();
     drafts.iter_mut().for_each(|draft| draft.add_published_mappings(&mut used_ports, cluster));
     networks::connect(&mut drafts)?;
-    bridge::connect(&mut drafts, used_ports, &mut notes);
     volumes::note_volume_problems(&drafts, &mut notes);
     if !docker_socket::has_own_proxy(&drafts, cluster) {
         routes::add_all(&mut drafts, cluster);

@@ -1,6 +1,6 @@
 //! A container's network mode, networks and aliases.
 
-use bramble_core::model::{NETWORK_LABEL_ALIASES, NETWORK_LABEL_INTERNAL};
+use bramble_core::model::{NETWORK_LABEL_ALIASES, NETWORK_LABEL_INTERNAL, NETWORK_LABEL_KEYS};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -33,11 +33,13 @@ pub(crate) struct Membership {
     pub internal: bool,
     /// Whether the input expects containers of other inputs on the network.
     pub shared: bool,
+    /// Whether the app uses its group's key space instead of this network's.
+    pub keeps_group_keys: bool,
 }
 
 impl Membership {
     pub(crate) fn new(name: String, internal: bool, shared: bool) -> Self {
-        Self { name, aliases: BTreeSet::new(), internal, shared }
+        Self { name, aliases: BTreeSet::new(), internal, shared, keeps_group_keys: false }
     }
 
     pub(crate) fn json(&self) -> Value {
@@ -48,6 +50,9 @@ impl Membership {
         }
         if self.internal {
             network["labels"][NETWORK_LABEL_INTERNAL] = "true".into();
+        }
+        if self.keeps_group_keys {
+            network["labels"][NETWORK_LABEL_KEYS] = "group".into();
         }
         network
     }

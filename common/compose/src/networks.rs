@@ -10,15 +10,12 @@ use crate::notes::Topic;
 use crate::ports::Port;
 use crate::published::PortSet;
 use bramble_core::model::{
-    ATTACHMENTS_MAX, LABEL_AUTOSCALE_IDLE, check_network_alias, check_network_name,
+    ATTACHMENTS_MAX, LABEL_AUTOSCALE_IDLE, check_network_alias, check_network_name, default_network,
 };
 use std::collections::BTreeSet;
 
 /// Maximum number of aliases or links per container. More than this indicates a mistake.
 const ALIASES_MAX: usize = 100;
-
-/// Stands in for the bridge; see [`AppDraft::leave_bridge`].
-const RUN_NETWORK: &str = "run.bridge";
 
 impl AppDraft {
     pub(crate) fn add_alias(&mut self, name: &str, network: Option<&str>) {
@@ -64,7 +61,7 @@ impl AppDraft {
         matches!(self.network_mode, NetworkMode::None | NetworkMode::Container)
     }
 
-    /// Joins the networks of a `docker run` command. A container without any stays on the bridge.
+    /// Joins the networks of a `docker run` command. A container without any joins its group's default network.
     pub(crate) fn attach_named_networks(
         &mut self,
         cluster: &Cluster,
@@ -77,23 +74,13 @@ impl AppDraft {
         if self.is_isolated() {
             return self.isolate(LOCATION);
         }
+        if self.named_networks.is_empty() && !self.is_host_network() {
+            let network = Membership::new(default_network(&self.group), false, true);
+            return self.attach("", Membership { keeps_group_keys: true, ..network }, LOCATION);
+        }
         for name in self.named_networks.clone() {
             let internal = cluster.networks.get(&name) == Some(&true);
             self.attach(&name, Membership::new(name.clone(), internal, true), LOCATION)?;
-        }
-        Ok(())
-    }
-
-    /// Moves a container with a port that is bound to an address from the bridge to a network. On the bridge, the
-    /// task's host port would be open to other hosts. Links need the bridge.
-    pub(crate) fn leave_bridge(&mut self) -> Result<(), TranslateError> {
-        let is_on_bridge = self.memberships.is_empty() && !self.is_host_network();
-        let has_bound_port = self
-            .published
-            .iter()
-            .any(|port| port.address.is_some_and(|address| !address.is_unspecified()));
-        if has_bound_port && is_on_bridge && self.links.is_empty() {
-            self.attach("", Membership::new(RUN_NETWORK.into(), false, false), "--publish")?;
         }
         Ok(())
     }
@@ -131,7 +118,6 @@ impl AppDraft {
                 Err(problem) => self.notes.add(format!("{}: ignored: {problem}", self.name)),
             }
         }
-        self.uses_networks = true;
         match self.memberships.iter_mut().find(|existing| existing.name == network.name) {
             Some(existing) => existing.aliases.append(&mut network.aliases),
             None => self.memberships.push(network),
@@ -182,9 +168,6 @@ fn too_many_networks(location: &str) -> TranslateError {
 
 /// Applies the links between apps on networks, and notes the names that do not resolve.
 pub(crate) fn connect(drafts: &mut [AppDraft]) -> Result<(), TranslateError> {
-    if !drafts.iter().any(|draft| draft.uses_networks) {
-        return Ok(());
-    }
     let mentioned = mentions::ports(drafts);
     for index in 0..drafts.len() {
         if !drafts[index].memberships.is_empty() {
@@ -280,10 +263,7 @@ fn unreachable_notes(drafts: &[AppDraft], client: &AppDraft) -> Vec<String> {
         Some(format!("{from} cannot resolve {name}, as in Docker, because {reason}"))
     };
     let is_apart = |server: &&AppDraft| {
-        (client.uses_networks || server.uses_networks)
-            && server.name != client.name
-            && !client.is_isolated()
-            && !client.shares_network_with(server)
+        server.name != client.name && !client.is_isolated() && !client.shares_network_with(server)
     };
     drafts.iter().filter(is_apart).filter_map(note).collect()
 }

@@ -29,26 +29,19 @@ pub(crate) enum Topic {
     NotPublished,
     /// Ports whose servers may act on the client's address.
     ClientAddress,
-    /// The names and ports by which apps reach each other.
-    ServiceNames,
-    /// Apps that other apps depend on, but whose ports are unknown.
-    Portless,
     /// Volumes that several containers use.
     Shared,
     /// Hostnames that are routed to web apps.
     Routed,
-    /// Ports of apps on the bridge that are meant to be private.
-    InternalPorts,
 }
 
-const WARNINGS: [Topic; 7] = [
+const WARNINGS: [Topic; 6] = [
     Topic::ReplacedByVolume,
     Topic::MissingFiles,
     Topic::NestedPaths,
     Topic::WritableFiles,
     Topic::ClientAddress,
     Topic::Shared,
-    Topic::InternalPorts,
 ];
 
 impl Topic {
@@ -102,14 +95,6 @@ impl Topic {
                  so rules by address treat it as local. Send clients to the task's node, or set the label \
                  BRAMBLE_CLUSTER_ADDRESS=follow or BRAMBLE_PROXY_PROTOCOL=true"
             }
-            Topic::ServiceNames => {
-                "the other apps in this input connect to these names through \
-                 service ports on every node. Service ports are unique in the cluster: \
-                 `bramble why APP` reports conflicts"
-            }
-            Topic::Portless => {
-                "no port is known. If other apps connect to it, list the port under expose"
-            }
             Topic::Shared => {
                 "each instance gets its own volume. To share files, mount the same hostPath \
                  directory on one node"
@@ -117,10 +102,6 @@ impl Topic {
             Topic::Routed => {
                 "every node routes requests for these hosts to the app on ports 80 and 443. \
                  Traefik and nginx-proxy are not needed and would conflict on these ports"
-            }
-            Topic::InternalPorts => {
-                "these service ports admit only nodes and their containers, but each task also \
-                 has a host port that other hosts can reach. Only an app on a network is private"
             }
         }
     }

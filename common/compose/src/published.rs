@@ -76,16 +76,12 @@ impl AppDraft {
             return BTreeSet::new();
         }
         addresses.retain(|address| address.is_ipv4() || !address.is_loopback());
-        let problem = match () {
-            () if addresses.iter().any(IpAddr::is_ipv6) => {
-                "cannot be bound to one IPv6 address. Use an IPv4 address"
-            }
-            () if !self.uses_networks => {
-                "can be bound to an address only on a network. Add --network NAME"
-            }
-            () => return addresses,
-        };
-        self.unbound_port = Some((self.describe(port), problem));
+        if addresses.iter().any(IpAddr::is_ipv6) {
+            self.unbound_port = Some((
+                self.describe(port),
+                "cannot be bound to one IPv6 address. Use an IPv4 address",
+            ));
+        }
         addresses
     }
 
@@ -105,16 +101,11 @@ impl AppDraft {
         let Some(address) = port.address.filter(|address| !address.is_unspecified()) else {
             return;
         };
-        let item = self.describe(port);
-        match address.is_loopback() {
-            _ if self.is_host_network() => self.notes.add(format!(
-                "{item}: {address} is ignored, as in Docker, because the app uses the host's \
-                 network"
-            )),
-            true if self.uses_networks => {}
-            true => self.notes.list(Topic::InternalPorts, item),
-            // The same port is also published on all addresses.
-            false => {}
+        if self.is_host_network() {
+            self.notes.add(format!(
+                "{}: {address} is ignored, as in Docker, because the app uses the host's network",
+                self.describe(port)
+            ));
         }
     }
 

@@ -76,8 +76,6 @@ impl AppDraft {
         for route in routes {
             if self.is_host_network() {
                 self.note_unpublished(&route.hosts, "the app uses the host's network")
-            } else if route.restrictions.forward_auth.is_some() && !self.uses_networks {
-                self.note_unpublished(&route.hosts, "forward authentication requires a network")
             } else {
                 self.add_route(route)
             }
@@ -92,7 +90,7 @@ impl AppDraft {
             return routes;
         }
         let published = routers.iter().filter(|router| router.exposure != Exposure::Unpublished);
-        for (index, router) in published.enumerate() {
+        for router in published {
             let Router { name, hosts, paths, .. } = router;
             if hosts.is_empty() {
                 self.notes.add(format!(
@@ -102,7 +100,7 @@ impl AppDraft {
                 ));
                 continue;
             }
-            let own_port = labels.port(router).filter(|_| self.uses_networks).and_then(port_number);
+            let own_port = labels.port(router).and_then(port_number);
             let is_repeated = |route: &&mut Route| (&route.hosts, &route.paths) == (hosts, paths);
             if let Some(route) =
                 routes.iter_mut().find(is_repeated).filter(|_| router.is_supported())
@@ -117,16 +115,11 @@ impl AppDraft {
                 route.exposure = route.exposure.max(router.exposure);
                 continue;
             }
-            if index > 0 && !self.uses_networks {
-                let reason = format!("the router {name} is not the first, and needs a network");
-                self.note_unpublished(hosts, &reason);
-                continue;
-            }
             // A request that another router guards must not pass through this route instead.
             let is_separate = |name: &str| {
                 routers.iter().any(|other| other.name == name && !other.overlaps(router))
             };
-            let included = |name: &str| !(self.uses_networks && is_separate(name));
+            let included = |name: &str| !is_separate(name);
             match labels.restrictions(router, &included) {
                 Ok(restrictions) => {
                     let own = labels.restrictions(router, &|other| other == *name);
@@ -201,7 +194,9 @@ impl AppDraft {
         Route { hosts, paths, port, restrictions, exposure, stripped_prefix }: Route,
     ) {
         let port = port.unwrap_or_else(|| self.default_route_port());
-        let at = self.route_mapping_index(port);
+        // Each route gets its own mapping, because its restrictions would close a published port.
+        let at = self.port_mappings.len();
+        self.port_mappings.push(PortMapping::unpublished(port, "tcp"));
         let hosts = hosts.join(",");
         self.notes.list(Topic::Routed, format!("{hosts} ({})", self.name));
         self.labels.insert(format!("HAPROXY_{at}_VHOST"), hosts);
@@ -242,21 +237,6 @@ impl AppDraft {
                 80
             },
         )
-    }
-
-    /// Returns the index of the mapping that carries a route. On a network, each route gets its
-    /// own, because a route's restrictions would close a published port.
-    fn route_mapping_index(&mut self, container_port: u16) -> usize {
-        let is_public = |mapping: &PortMapping| {
-            mapping.container_port == container_port
-                && mapping.protocol == "tcp"
-                && !mapping.cluster
-        };
-        let shared = self.port_mappings.iter().position(is_public).filter(|_| !self.uses_networks);
-        shared.unwrap_or_else(|| {
-            self.port_mappings.push(PortMapping::unpublished(container_port, "tcp"));
-            self.port_mappings.len() - 1
-        })
     }
 }
 

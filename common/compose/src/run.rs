@@ -3,6 +3,7 @@
 use crate::app::{AppDraft, id};
 use crate::error::TranslateError;
 use crate::ids;
+use crate::load::{Lookup, ReadFile, read_pairs};
 use crate::notes::Notes;
 use crate::options::{handling, is_flag, long};
 use crate::words::{self, Command, Word};
@@ -50,9 +51,6 @@ pub(crate) fn lines(
             draft.name = names.find(|name| !is_used(name)).unwrap_or_default();
         }
         draft.attach_named_networks(cluster)?;
-        if runs.len() == 1 {
-            draft.leave_bridge()?;
-        }
         drafts.push(draft);
     }
     let mut notes = Notes::default();
@@ -93,9 +91,6 @@ pub(crate) fn words(
     let words: Vec<Word> = words.iter().map(word).collect();
     let mut draft = draft(&words)?;
     draft.attach_named_networks(cluster)?;
-    if !is_one_off {
-        draft.leave_bridge()?;
-    }
     // A run gets a generated name. Its image's name must not resolve, because a client often has
     // the same image as its server.
     if is_one_off && draft.name != ids::of_image(&draft.image) {
@@ -111,20 +106,37 @@ pub(crate) fn words(
     Ok((vec![draft], notes))
 }
 
-/// Parses the options in the arguments of `run`, and removes a `--` that follows the image.
-pub(crate) fn split(words: &[String]) -> Result<ParsedRunArgs, TranslateError> {
+/// Parses the options in the arguments of `run`, and replaces those that refer to the user's files
+/// and variables with the values.
+pub(crate) fn split(
+    words: &[String],
+    variable: Lookup<'_>,
+    read: ReadFile<'_>,
+) -> Result<ParsedRunArgs, TranslateError> {
     let word = |text: &String| Word { text: text.clone(), placeholder: None };
     let parsed_words: Vec<Word> = words.iter().map(word).collect();
-    let mut parsed = Vec::new();
-    let rest = options(&parsed_words, &mut |option| {
-        parsed.push((option.name, option.value));
+    // `--env` and `--label` win over the files, wherever they stand.
+    let (mut parsed, mut explicit) = (Vec::new(), Vec::new());
+    let rest = options(&parsed_words, &mut |ParsedOption { name, value, .. }| {
+        if let Some(option @ ("env" | "label")) = name.strip_suffix("-file") {
+            let pairs = read_pairs(&value, variable, read)?.into_iter();
+            parsed.extend(pairs.map(|(key, value)| (option.into(), format!("{key}={value}"))));
+        } else if name == "env"
+            && let Some(inherited) = variable(&value)
+        {
+            explicit.push((name, format!("{value}={inherited}")));
+        } else {
+            explicit.push((name, value));
+        }
         Ok(())
     })?;
-    let mut words = words.to_vec();
-    let after = words.len() - rest.len() + 1;
-    if words.get(after).is_some_and(|word| word == "--") {
-        words.remove(after);
+    parsed.append(&mut explicit);
+    let mut rest = Vec::from_iter(rest.iter().map(|word| word.text.clone()));
+    if rest.get(1).is_some_and(|word| word == "--") {
+        rest.remove(1);
     }
+    let spelled = parsed.iter().map(|(name, value)| format!("--{name}={value}"));
+    let words = spelled.chain(["--".into()]).chain(rest).collect();
     Ok(ParsedRunArgs { options: parsed, words })
 }
 

@@ -46,9 +46,10 @@ fn app(id: &str, image: &str, overrides: Value) -> Value {
         "mem": 16,
         "labels": {
             "BRAMBLE_LIFECYCLE": "docker", "BRAMBLE_OMIT_ENV": "HOST,PORT", "BRAMBLE_ON_UNHEALTHY": "report",
+            "BRAMBLE_ENDPOINT_MODE": "vip",
         },
         "resourceLimits": { "cpus": "unlimited", "mem": "unlimited" },
-        "networks": [{ "mode": "container/bridge" }],
+        "networks": [{ "mode": "container", "name": "run.bridge", "labels": { "BRAMBLE_KEYS": "group" } }],
         "container": { "type": "DOCKER", "docker": { "image": image }, "portMappings": [] },
         "taskKillGracePeriodSeconds": 10,
         "upgradeStrategy": { "minimumHealthCapacity": 1, "maximumOverCapacity": 0 },
@@ -60,7 +61,7 @@ fn app(id: &str, image: &str, overrides: Value) -> Value {
 /// Like [`app`], for a service of the project `shop`.
 fn service(name: &str, image: &str, overrides: Value) -> Value {
     let defaults = json!({
-        "labels": { "BRAMBLE_ENDPOINT_MODE": "vip", "BRAMBLE_RESTART": "on-failure" },
+        "labels": { "BRAMBLE_RESTART": "on-failure" },
         "networks": [{ "mode": "container", "name": "shop_default" }],
     });
     with(app(&format!("/shop/{name}"), image, defaults), overrides)

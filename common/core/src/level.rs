@@ -23,6 +23,9 @@ pub enum Gate {
     ImageWaits,
     /// Agents hash their copies of a volume for each other.
     ComparedCopies,
+    /// Clients need credentials and TLS, join tokens have roles and expire, and a route is served outside the
+    /// cluster only if its restrictions are applied.
+    ClosedByDefault,
 }
 
 impl Gate {

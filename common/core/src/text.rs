@@ -9,6 +9,20 @@ pub struct NotText {
     pub line: usize,
 }
 
+/// Replaces ASCII text with ASCII text of the same length, and keeps the file's encoding and all other bytes.
+pub fn overwrite(bytes: &mut [u8], old: &str, new: &str) {
+    // In UTF-16 of either byte order, a zero byte separates two such characters.
+    for separator in [&[][..], &[0]] {
+        let [old, new] =
+            [old, new].map(|text| Vec::from_iter(text.as_bytes().chunks(1)).join(separator));
+        for at in 0..bytes.len() {
+            if bytes[at..].starts_with(&old) {
+                bytes[at..].iter_mut().zip(&new).for_each(|(byte, new)| *byte = *new);
+            }
+        }
+    }
+}
+
 /// Decodes a file, and keeps all of its characters.
 ///
 /// # Errors

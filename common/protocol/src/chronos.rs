@@ -2,7 +2,8 @@
 
 use crate::timestamp;
 use bramble_core::model::{
-    App, BYTES_PER_MIB, JobRecord, MissedRunPolicy, Network, RETRY_DELAY_MS, Time, Trigger,
+    App, BYTES_PER_MIB, JobRecord, MASKED_VALUE, MissedRunPolicy, Network, RETRY_DELAY_MS, Time,
+    Trigger, mask_parameter,
 };
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -82,11 +83,35 @@ pub fn schedule(record: &JobRecord) -> String {
     }
 }
 
+/// Hides the values in a job's submitted fields, as they are hidden in its definition.
+fn mask_variables(submitted: &mut Map<String, Value>) {
+    fn items(list: Option<&mut Value>) -> impl Iterator<Item = &mut Value> {
+        list.and_then(Value::as_array_mut).into_iter().flatten()
+    }
+    for value in
+        items(submitted.get_mut("environmentVariables")).filter_map(|item| item.get_mut("value"))
+    {
+        *value = MASKED_VALUE.into();
+    }
+    for parameter in
+        items(submitted.get_mut("container").and_then(|container| container.get_mut("parameters")))
+    {
+        let key = parameter["key"].as_str().unwrap_or_default().to_string();
+        if let Some(Value::String(value)) = parameter.get_mut("value") {
+            mask_parameter(&key, value);
+        }
+    }
+}
+
 impl JobView {
     /// Converts a job to its Chronos representation.
     pub fn of(record: &JobRecord) -> Self {
         let (job, counts) = (&record.job, &record.counts);
-        let submitted: Map<String, Value> = serde_json::from_str(&job.written).unwrap_or_default();
+        let mut submitted: Map<String, Value> =
+            serde_json::from_str(&job.written).unwrap_or_default();
+        if job.command == MASKED_VALUE {
+            mask_variables(&mut submitted);
+        }
         let or = |key: &str, default: Value| submitted.get(key).cloned().unwrap_or(default);
         let mib = |bytes: u64| bytes as f64 / BYTES_PER_MIB as f64;
         let (fetch, uris) = files(&submitted);

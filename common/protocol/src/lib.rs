@@ -36,6 +36,10 @@ pub const FIRST_USER_CODE: &str = "first-user-code";
 /// Placeholder host name for a node's own API certificate.
 pub const API_HOST: &str = "";
 
+/// An additional name in the certificates that the cluster's CA issues for routes. Agents have their keys, so the
+/// CLI accepts none of them for the API.
+pub const ROUTE_CERTIFICATE_NAME: &str = "route.bramble.invalid";
+
 /// Precedes a host whose certificate the API serves to clients that ask for that name.
 pub const API_HOST_PREFIX: &str = "api/";
 

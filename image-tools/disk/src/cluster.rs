@@ -93,12 +93,15 @@ impl ClusterKeys {
         })
     }
 
-    /// Adds the cluster's token to the settings.
+    /// Adds the cluster's token to the settings. An agent gets the one for its role, if the directory has it.
     ///
     /// # Errors
     /// The token is missing, or cannot be read.
     pub fn apply_token(&self, settings: &mut Settings) -> Result<(), DiskError> {
-        settings.token = Some(self.read(&self.path("token"))?.trim().to_string());
+        let for_agents = Some(self.path("agent-token"))
+            .filter(|path| settings.role.as_deref() == Some("agent") && path.exists());
+        settings.token =
+            Some(self.read(&for_agents.unwrap_or_else(|| self.path("token")))?.trim().to_string());
         settings.cluster = Some(self.name.clone());
         Ok(())
     }

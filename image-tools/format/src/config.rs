@@ -84,6 +84,15 @@ pub enum Token {
     Invalid,
 }
 
+impl Token {
+    /// Whether bramble has replaced the secret with zeros after using it.
+    pub fn is_erased(&self) -> bool {
+        const SECRET_DIGITS: usize = 32;
+        let Token::Given(text) = self else { return false };
+        text.rsplit('-').next().is_some_and(|secret| secret.starts_with(&"0".repeat(SECRET_DIGITS)))
+    }
+}
+
 /// The role in which the node runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {

@@ -7,8 +7,10 @@ use super::tree::{BRAMBLE_CONFIG, write_file};
 use super::{fat, liveness, process};
 use crate::disk_error::{DiskError, failed_to};
 use bramble_image_format::config::{Role, Token};
-use bramble_image_format::layout::{BOOTSTRAP_FILE, BRAMBLE, DATA_DIR, PRELOAD_DIR, RESET_FILES};
-use bramble_image_format::{NodeConfig, commands};
+use bramble_image_format::layout::{
+    BOOTSTRAP_FILE, BRAMBLE, CONFIG_FILE, DATA_DIR, PRELOAD_DIR, RESET_FILES,
+};
+use bramble_image_format::{NodeConfig, commands, text};
 use nix::sys::signal::SigSet;
 use std::fs::{self, File};
 use std::io;
@@ -20,6 +22,8 @@ use std::thread;
 pub const LOAD: &str = "load ";
 /// Subdirectory of the data directory that exists once the node belongs to a cluster.
 pub const IDENTITY: &str = "identity";
+/// The file in that directory that exists once the cluster has admitted the node.
+const CERTIFICATE: &str = "node.crt";
 /// bramble's service name.
 pub const NAME: &str = "bramble";
 /// The copy of the bootstrap file that bramble reads and then deletes. Using a copy ensures that
@@ -147,6 +151,35 @@ pub fn remove_used_bootstrap_file() {
             )),
         }
     }
+}
+
+/// Erases the join token on the card after bramble has erased it in its own settings file.
+pub fn erase_used_token(config: &mut NodeConfig) {
+    let Token::Given(token) = &config.token else { return };
+    let current = NodeConfig::read(&fs::read(BRAMBLE_CONFIG).unwrap_or_default()).0.token;
+    let (Token::Given(marker), true) = (&current, current.is_erased() && current != config.token)
+    else {
+        return;
+    };
+    // The settings may be on a CD instead, so the card's file may be missing or have no token.
+    let mut bytes = fs::read(fat::path(CONFIG_FILE)).unwrap_or_default();
+    let before = bytes.clone();
+    text::overwrite(&mut bytes, token, marker);
+    if bytes != before {
+        match fat::write_and_wipe(CONFIG_FILE, &bytes) {
+            Ok(()) => log("erased the used join token on the card"),
+            Err(error) => log(&format!("failed to erase the used join token on the card: {error}")),
+        }
+    }
+    config.token = current;
+}
+
+/// Returns whether the node has left its cluster, and has neither a usable token nor a bootstrap file.
+pub fn needs_new_token(settings: &Settings) -> bool {
+    settings.config.token.is_erased()
+        && !Path::new(DATA_DIR).join(IDENTITY).join(CERTIFICATE).exists()
+        && settings.bootstrap_file.is_none()
+        && !fat::path(BOOTSTRAP_FILE).exists()
 }
 
 /// Returns the next preloaded image archive, if any. It is loaded only into this node's agent, from

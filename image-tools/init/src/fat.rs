@@ -74,6 +74,19 @@ pub fn write(name: &str, bytes: &[u8]) -> io::Result<()> {
     result
 }
 
+/// Like [`write`], but also overwrites the old content, which would stay readable in the free clusters.
+///
+/// # Errors
+/// As [`write`].
+pub fn write_and_wipe(name: &str, bytes: &[u8]) -> io::Result<()> {
+    let (path, _writable) = (path(name), Writable::open()?);
+    let mut old = OpenOptions::new().write(true).open(&path)?;
+    put(&path, bytes)?;
+    // This is either the same file, or an unlinked one whose clusters are freed when it is closed.
+    old.write_all(bytes)?;
+    old.sync_all()
+}
+
 /// Removes a file from the configuration partition.
 ///
 /// # Errors

@@ -91,6 +91,7 @@ impl Default for ClusterPoll {
 enum BrambleStage {
     NoData,
     InvalidToken,
+    NeedsToken,
     Supervised,
 }
 
@@ -297,6 +298,7 @@ impl Node {
         self.cluster_poll.next_poll =
             Instant::now() + if joined { POLL_INTERVAL_JOINED } else { POLL_INTERVAL_JOINING };
         bramble::remove_used_bootstrap_file();
+        bramble::erase_used_token(&mut self.settings.config);
         // Load the modules that no device triggers. Loading them earlier would delay bramble's
         // startup.
         self.modules.load_names(MODULES_FILE);
@@ -390,6 +392,9 @@ impl Node {
             self.is_supervising() && self.cluster_poll.cluster.is_none() && failure.is_none();
         let state = match (&self.cluster_poll.cluster, failure) {
             _ if !storage.activity.is_empty() => storage.activity.clone(),
+            _ if self.bramble_stage == BrambleStage::NeedsToken => {
+                "waiting for a new join token".into()
+            }
             _ if !self.is_supervising() => "bramble is not running".to_string(),
             (Some(cluster), _) if cluster.leader.is_none() => NO_LEADER.into(),
             (Some(_), _) => "running".into(),

@@ -13,8 +13,9 @@ use std::path::Path;
 /// The cluster's join token and bootstrap file, and the SSH public key.
 pub struct Keys {
     pub token: String,
-    /// The unmodified bootstrap file, or `None` when joining an existing cluster or after its token
-    /// has changed.
+    /// It is `token` in a lab that an earlier release has created.
+    pub agent_token: String,
+    /// The unmodified bootstrap file, or `None` when joining an existing cluster .
     pub bootstrap_file: Option<Vec<u8>>,
     /// The lab's SSH public key.
     pub ssh: String,
@@ -22,15 +23,13 @@ pub struct Keys {
 
 impl Keys {
     /// Reads the keys in `directory`, or creates them with the bramble binary (`binary_override`,
-    /// or auto-detected). `bootstrapped` means that the lab already has a master; otherwise a node
-    /// bootstraps the cluster with the original token.
+    /// or auto-detected).
     ///
     /// # Errors
     /// The bramble binary is missing or failed.
     pub fn load_or_create(
         directory: &Path,
         binary_override: Option<&Path>,
-        bootstrapped: bool,
     ) -> Result<Keys, LabError> {
         if !directory.exists() {
             // Create the keys in a temporary directory, so that an interrupted run leaves no
@@ -54,31 +53,21 @@ impl Keys {
             fs::read(&path).with_context(failed_to("read", &path))
         };
         let bootstrap = read("founding")?;
-        let original_token = token_of(&bootstrap);
-        let token = String::from_utf8_lossy(&read("token")?).trim().to_string();
-        let bootstrap = (!bootstrapped || token == original_token).then_some(bootstrap);
-        let keys = Keys { token, bootstrap_file: bootstrap, ssh: ssh::public_key(directory)? };
-        if bootstrapped { Ok(keys) } else { keys.with_token(directory, original_token) }
+        let token = token_of(&bootstrap);
+        let agent_token = read("agent-token")
+            .map_or(token.clone(), |text| String::from_utf8_lossy(&text).trim().into());
+        Ok(Keys {
+            token,
+            agent_token,
+            bootstrap_file: Some(bootstrap),
+            ssh: ssh::public_key(directory)?,
+        })
     }
 
-    /// Prepares the keys for joining an existing cluster, using its current token if known.
-    ///
-    /// # Errors
-    /// The token cannot be stored.
-    pub fn join(self, directory: &Path, token: Option<String>) -> Result<Keys, LabError> {
-        let token = token.unwrap_or_else(|| self.token.clone());
-        Keys { bootstrap_file: None, ..self }.with_token(directory, token)
-    }
-
-    /// Replaces the token and saves it.
-    fn with_token(self, directory: &Path, token: String) -> Result<Keys, LabError> {
-        if token != self.token {
-            let path = directory.join(format!("{CLUSTER}.token"));
-            let temp_path = path.with_extension("new");
-            let result = fs::write(&temp_path, &token).and_then(|()| fs::rename(&temp_path, &path));
-            result.with_context(failed_to("write", &path))?;
-        }
-        Ok(Keys { token, ..self })
+    /// Prepares the keys for joining an existing cluster, with new tokens for masters and agents if there are any.
+    pub fn join(self, tokens: Option<[String; 2]>) -> Keys {
+        let [token, agent_token] = tokens.unwrap_or([self.token, self.agent_token]);
+        Keys { token, agent_token, bootstrap_file: None, ..self }
     }
 }
 
@@ -93,19 +82,19 @@ mod tests {
         bramble_skip::require_programs(&["ssh-keygen"]);
         let dir = tempfile::tempdir().unwrap();
         let (keys, binary) = (dir.path().join("keys"), dir.path().join("bramble"));
-        let message = Keys::load_or_create(&keys, Some(&binary), false).err().unwrap().to_string();
+        let message = Keys::load_or_create(&keys, Some(&binary)).err().unwrap().to_string();
         assert!(message.contains("--bramble"), "{message}");
         let script = |text: &str| {
             fs::write(&binary, format!("#!/bin/sh\nset -e\n{text}\n")).unwrap();
             fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).unwrap();
         };
         script("mkdir \"$5\"; echo half > \"$5/lab.founding\"; echo no luck >&2; exit 1");
-        let message = Keys::load_or_create(&keys, Some(&binary), false).err().unwrap().to_string();
+        let message = Keys::load_or_create(&keys, Some(&binary)).err().unwrap().to_string();
         assert!(message.contains("no luck") && !keys.exists(), "{message}");
         script(
-            "[ \"$1 $2 $3 $4\" = \"cluster new lab --out\" ]; mkdir \"$5\"; echo token: first > \"$5/lab.founding\"; echo first > \"$5/lab.token\"",
+            "[ \"$1 $2 $3 $4\" = \"cluster new lab --out\" ]; mkdir \"$5\"; echo token: first > \"$5/lab.founding\"; echo second > \"$5/lab.agent-token\"",
         );
-        let created = Keys::load_or_create(&keys, Some(&binary), false).unwrap();
+        let created = Keys::load_or_create(&keys, Some(&binary)).unwrap();
         let bootstrap = Some(&b"token: first\n"[..]);
         assert_eq!(
             (created.token.as_str(), created.bootstrap_file.as_deref()),
@@ -116,16 +105,13 @@ mod tests {
             "{}",
             created.ssh
         );
-        let joined = created.join(&keys, Some("another".into())).unwrap();
-        assert_eq!((joined.token.as_str(), joined.bootstrap_file), ("another", None));
-        // Later calls do not run bramble, and a new token drops the bootstrap file.
-        let reload = |bootstrapped| {
-            Keys::load_or_create(&keys, Some(Path::new("/nothing")), bootstrapped).unwrap()
-        };
-        assert_eq!((reload(true).token.as_str(), reload(true).bootstrap_file), ("another", None));
+        assert_eq!(created.agent_token, "second");
+        let joined = created.join(Some(["a".into(), "b".into()]));
+        assert_eq!((&*joined.token, &*joined.agent_token, joined.bootstrap_file), ("a", "b", None));
+        // Later calls do not run bramble.
         assert_eq!(
-            (reload(false).token.as_str(), reload(false).bootstrap_file.as_deref()),
-            ("first", bootstrap)
+            Keys::load_or_create(&keys, Some(Path::new("/nothing"))).unwrap().token,
+            "first"
         );
     }
 }

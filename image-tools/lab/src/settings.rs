@@ -30,7 +30,10 @@ pub fn toml(machine: &Machine, keys: &Keys) -> String {
     let mut lines = vec![
         format!("hostname = {}", quoted(&machine.name)),
         format!("cluster = {}", quoted(CLUSTER)),
-        format!("token = {}", quoted(&keys.token)),
+        format!(
+            "token = {}",
+            quoted(if machine.kind.is_voter() { &keys.token } else { &keys.agent_token })
+        ),
         format!("role = {}", quoted(machine.kind.role())),
         format!("attributes = {{ {attributes} }}"),
         String::new(),
@@ -105,6 +108,7 @@ mod tests {
     fn keys() -> Keys {
         Keys {
             token: "BRAMBLE-1-ab-cd".into(),
+            agent_token: "BRAMBLE-W1-ab-ef".into(),
             bootstrap_file: Some(b"x\n".repeat(3000)),
             ssh: "ssh-ed25519 AAAA lab".into(),
         }
@@ -117,7 +121,7 @@ mod tests {
              [a.test, b.test]}",
         );
         let text = toml(&p1, &keys());
-        let expected = "hostname = \"p1\"\ncluster = \"lab\"\ntoken = \"BRAMBLE-1-ab-cd\"\n\
+        let expected = "hostname = \"p1\"\ncluster = \"lab\"\ntoken = \"BRAMBLE-W1-ab-ef\"\n\
                     role = \"agent\"\n\
                     attributes = { type = \"agent-public\", aliases = \"a.test,b.test\" }\n\n\
                     [network]\naddress = \"10.0.0.9/24\"\n\n\

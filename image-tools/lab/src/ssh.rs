@@ -83,17 +83,17 @@ pub fn log_in(directory: &Path, name: &str, args: &[String]) -> Result<(), LabEr
     Err(LabError::refused(format!("failed to start {SSH}: {}", command.exec())))
 }
 
-/// Returns the cluster's current join token, if a master is running. The token changes when a node
-/// is removed. Retries the masters in turn, because they may be starting or busy.
+/// Returns new join tokens for masters and agents, if a master is running.
+/// Retries the masters in turn, because they may be starting or busy.
 ///
 /// # Errors
 /// No master responded in time, or the run was interrupted.
-pub fn token(
+pub fn tokens(
     lab_dir: &LabDir,
     timeout: Duration,
     interrupt: &Interrupt,
     progress: &Progress,
-) -> Result<Option<String>, LabError> {
+) -> Result<Option<[String; 2]>, LabError> {
     let started_at = Instant::now();
     let voters = machine::running(lab_dir)?.into_iter().filter(|machine| machine.kind.is_voter());
     let voters: Vec<_> = voters.collect();
@@ -101,8 +101,15 @@ pub fn token(
         interrupt.check()?;
         progress.set_message(format!("requesting the join token from {}", voter.name));
         let arguments = arguments(&lab_dir.keys(), voter, &BATCH_OPTIONS);
-        match run(tool(SSH).args(arguments).args(["bramble", "token"])) {
-            Ok(output) => return Ok(Some(String::from_utf8_lossy(&output).trim().to_string())),
+        let request = |options: &[&str]| {
+            let output = run(tool(SSH).args(&arguments).args(["bramble", "token"]).args(options));
+            output.map(|output| String::from_utf8_lossy(&output).trim().to_string())
+        };
+        // A master of an earlier release has no token for agents.
+        let with_agents =
+            |token: String| [token.clone(), request(&["--role", "agent"]).unwrap_or(token)];
+        match request(&[]).map(with_agents) {
+            Ok(tokens) => return Ok(Some(tokens)),
             // Every master has been tried.
             Err(error) if attempt + 1 >= voters.len() && started_at.elapsed() >= timeout => {
                 let text = format!("failed to get the join token from any master: {error}");

@@ -125,7 +125,7 @@ fn start(
         |saved: &Option<Machine>| saved.as_ref().is_some_and(|machine| machine.kind.is_voter());
     let bootstrapped =
         lab_dir.machines()?.iter().any(|(name, saved)| is_voter(saved) && has_disk(name));
-    let keys = Keys::load_or_create(&lab_dir.keys(), options.bramble.as_deref(), bootstrapped)?;
+    let keys = Keys::load_or_create(&lab_dir.keys(), options.bramble.as_deref())?;
     interrupt.check()?;
     progress.step("image");
     let (existing, new): (Vec<_>, Vec<_>) =
@@ -147,10 +147,10 @@ fn start(
     };
     existing.into_iter().try_for_each(|machine| start(changes, machine, &keys))?;
     let keys = if bootstrapped && !new.is_empty() {
-        // New machines need the current token, which only a master knows. Restarted machines keep
+        // The removal of a node has revoked the lab's first tokens. Restarted machines keep
         // running even if this fails.
         changes.machines.clear();
-        keys.join(&lab_dir.keys(), newest_token(options, lab_dir, interrupt, &progress)?)?
+        keys.join(new_tokens(options, lab_dir, interrupt, &progress)?)
     } else {
         keys
     };
@@ -158,17 +158,17 @@ fn start(
     interrupt.check()
 }
 
-/// Returns the cluster's join token, if a master is running and responds.
-fn newest_token(
+/// Returns new join tokens for masters and agents, if a master is running and responds.
+fn new_tokens(
     options: &UpOptions,
     lab_dir: &LabDir,
     interrupt: &Interrupt,
     progress: &Progress,
-) -> Result<Option<String>, LabError> {
-    match ssh::token(lab_dir, options.timeout, interrupt, progress) {
+) -> Result<Option<[String; 2]>, LabError> {
+    match ssh::tokens(lab_dir, options.timeout, interrupt, progress) {
         // With `--wait 0`, machines may be started while the first master is still booting.
         Err(LabError::Unresponsive(reason)) if options.timeout.is_zero() => {
-            progress.println(&format!("{reason}; new machines use the last known token"));
+            progress.println(&format!("{reason}; new machines use the lab's first tokens"));
             Ok(None)
         }
         result => result,

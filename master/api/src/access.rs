@@ -37,7 +37,23 @@ pub(crate) enum ProxyEvidence {
     Host,
 }
 
+/// How a request has reached the node that the client contacted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Channel {
+    Tls,
+    /// It has not left the host.
+    Local,
+    /// Anyone on the network could read it.
+    Plain,
+}
+
 impl Peer {
+    /// Returns a peer that gets no rights from its address, even if that is a loopback address.
+    pub(crate) fn remote(mut address: SocketAddr) -> Peer {
+        let ip = address.ip().to_canonical();
+        address.set_ip(if ip.is_loopback() { Ipv4Addr::UNSPECIFIED.into() } else { ip });
+        Peer::Tcp(address)
+    }
     /// Returns the peer of one request on a connection from `self`. The owner of a local connection
     /// says nothing about the clients for which it proxies, so their requests do not inherit its
     /// identity.

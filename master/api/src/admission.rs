@@ -2,12 +2,13 @@
 //! proposes a change.
 
 use super::error::ApiError;
-use bramble_core::command::{Command, VolumeChange};
-use bramble_core::model::{AgentId, App, Resources, State, VolumeReports};
+use bramble_core::command::{AppChange, Command, GroupChange, VolumeChange};
+use bramble_core::model::{AgentId, App, AppId, GroupId, Resources, State, VolumeReports};
 use bramble_core::remedy::{Operation, Remedy};
+use bramble_core::services::new_port_conflict;
 use bramble_core::volumes::orphans_named;
 use bramble_protocol::rest::error::FieldError;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Total size of all current app, pod and job definitions. Every master holds them in memory.
 const DEFINITIONS_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -25,12 +26,20 @@ const LARGE_BYTES: usize = 64 * 1024;
 ///
 /// # Errors
 /// The total size of all definitions would exceed the limit, a large definition requests too little
-/// memory, or a constraint is not supported by every master.
+/// memory, a value is hidden, or a port is taken.
 pub(super) fn check(state: &State, command: &Command) -> Result<(), ApiError> {
     let definitions = command.definitions();
     let refuse = |path: &str, message: String| {
         Err(ApiError::NotValid { details: vec![FieldError::new(path, message)] })
     };
+    if let Some(field) = definitions.iter().find_map(|app| app.masked_field()) {
+        let message = "is hidden, because the role view has read this definition. Enter the value, or read the \
+             definition with the role deploy";
+        return refuse(&field, message.into());
+    }
+    if let Some(message) = port_conflict(state, command) {
+        return refuse("/", message);
+    }
     if let Some(message) = definitions.iter().find_map(|app| outgrows_node(state, app)) {
         return refuse("/", message);
     }
@@ -58,6 +67,37 @@ pub(super) fn check(state: &State, command: &Command) -> Result<(), ApiError> {
         return refuse("/", message);
     }
     Ok(())
+}
+
+/// Returns an error message if a command gives an app a port that another one has afterwards.
+fn port_conflict(state: &State, command: &Command) -> Option<String> {
+    let (groups, changes) = match command {
+        Command::ChangeApps { changes, .. } => (&[][..], changes),
+        Command::ChangeGroup { groups, apps, .. } => (&groups[..], apps),
+        _ => return None,
+    };
+    let is_removed = |id: &AppId| {
+        let is_ancestor =
+            |group: &GroupId| GroupId::ancestors(id.as_str()).any(|path| path == group.as_str());
+        groups
+            .iter()
+            .any(|change| matches!(change, GroupChange::Remove(group) if is_ancestor(group)))
+    };
+    let changed: BTreeSet<&AppId> = changes
+        .iter()
+        .filter(|change| !matches!(change, AppChange::Restart(_) | AppChange::Reuse { .. }))
+        .map(AppChange::app_id)
+        .collect();
+    let definitions = command.definitions();
+    definitions.iter().find_map(|app| {
+        let kept = state.apps.iter().filter(|(id, _)| !changed.contains(id) && !is_removed(id));
+        let others = kept.map(|(_, record)| &*record.app).chain(definitions.iter().copied());
+        let (port, other) = new_port_conflict(state, app, others)?;
+        Some(format!(
+            "{}: port {port} is in use by {other}. Publish another port, or remove {other} first",
+            app.id
+        ))
+    })
 }
 
 /// Fails if a command would create an empty volume although a node has data with that name, as after

@@ -129,8 +129,10 @@ impl RequestContext {
     /// Returns the alerts that the request's user may see.
     pub(crate) async fn alerts(&self) -> Vec<Alert> {
         let mut alerts = self.shared.api.alerts().await;
-        if let Some(filtered) = &self.api_override {
-            filtered.store.read(|state| alerts.retain(|alert| alert.subject.is_visible_in(state)));
+        if self.is_partial {
+            self.api()
+                .store
+                .read(|state| alerts.retain(|alert| alert.subject.is_visible_in(state)));
         }
         alerts
     }

@@ -4,26 +4,27 @@
 //! Writes are authorized by their command, which identifies every app that it affects.
 
 mod affected;
+mod agent;
 mod confinement;
-mod restricted_agent;
 mod system;
 
-pub(crate) use restricted_agent::RestrictedAgent;
+pub(crate) use agent::check_restricted;
 pub(crate) use system::check_image_origin;
 
 use super::access::Peer;
 use super::call::RequestContext;
 use super::endpoint::RouteMatch;
 use super::error::ApiError;
-use super::login::{self, Login};
+use super::login::{self, Login, Principal};
 use super::network_permissions::denied_network;
+use super::transition;
 use affected::{affected_paths, chosen_code, key_space_scopes};
 use bramble_core::command::{Command, UserChange};
 use bramble_core::model::{
-    App, AppId, BACKUP_JOB, GroupId, JobName, Permissions, Role, SpaceId, TaskId, role_at,
+    App, AppId, BACKUP_JOB, GroupId, JobName, Permissions, Role, SpaceId, State, TaskId, role_at,
 };
 use bramble_protocol::is_admin_secret;
-use bramble_protocol::operations::Requirement;
+use bramble_protocol::operations::{Endpoint, Requirement, ResponseFormat, ServedBy};
 use confinement::Confinement;
 use std::collections::BTreeSet;
 
@@ -51,22 +52,36 @@ enum Decision {
 /// # Errors
 /// The client lacks the permission.
 pub(super) fn check(
-    requirement: Requirement,
+    endpoint: &Endpoint,
     target: &RouteMatch,
     call: &RequestContext,
 ) -> Result<Option<RequestContext>, ApiError> {
-    let Some(login) = call.principal.user() else {
+    let requirement = endpoint.requirement;
+    let has_administrator = || call.shared.api.store.read(State::has_administrator);
+    match &call.principal {
+        Principal::Loopback if has_administrator() => return Err(ApiError::LoginRequired),
+        Principal::Agent(_)
+            if call.peer != Peer::Unix && (!call.peer.is_local() || has_administrator()) =>
+        {
+            return Err(ApiError::LoginRequired);
+        }
+        // A browser gets the login page.
+        Principal::Agent(_) if endpoint.path.starts_with("/ui/") => {
+            return Err(ApiError::InvalidCredentials);
+        }
+        Principal::Agent(id) => return agent::check(id, endpoint, target, call),
+        _ => {}
+    }
+    let Some(login) = call.principal.limits() else {
         return check_anonymous(requirement, call).map(|()| None);
     };
     match decide(requirement, target, &login.permissions) {
-        Decision::Allowed | Decision::ByCommand => Ok(None),
-        Decision::Filtered => {
-            let visible_state = call
-                .api()
-                .store
-                .read(|state| state.filtered_for_user(&login.name, &login.permissions));
-            Ok(Some(call.with_state(visible_state)))
+        Decision::Allowed if may_return_definitions(endpoint, target) => {
+            Ok(Some(call.for_reader(&login.name, &login.permissions)))
         }
+        Decision::Allowed | Decision::ByCommand => Ok(None),
+        Decision::Filtered => Ok(Some(call.for_reader(&login.name, &login.permissions))),
+        _ if call.principal == Principal::Loopback => Err(ApiError::SetupRequired),
         Decision::NeedsToken if login::has_token_of(call, &login.name) => Ok(None),
         Decision::NeedsToken => Err(ApiError::SocketOnly),
         Decision::Denied(role, path) => Err(permission_denied(login, role, &path)),
@@ -75,12 +90,22 @@ pub(super) fn check(
     }
 }
 
+/// Streams follow the live state, and have no definitions or hide the values themselves.
+fn may_return_definitions(endpoint: &Endpoint, target: &RouteMatch) -> bool {
+    matches!(endpoint.requirement, Requirement::View | Requirement::ViewAll)
+        && endpoint.format != ResponseFormat::Stream
+        && !matches!(target.resource.served_by, ServedBy::Node | ServedBy::Task)
+        && !endpoint.path.starts_with("/docker/")
+}
+
 /// Checks a client that is not logged in as a user. It may do everything that does not require
 /// a local connection.
 ///
 /// # Errors
 /// The endpoint requires a local connection that the client does not have.
 fn check_anonymous(requirement: Requirement, call: &RequestContext) -> Result<(), ApiError> {
+    let is_local = call.peer == Peer::Unix
+        || (call.peer.is_local() && (call.shared.is_trial || !transition::is_closed(&call.shared)));
     match requirement {
         Requirement::View
         | Requirement::ViewAll
@@ -88,19 +113,17 @@ fn check_anonymous(requirement: Requirement, call: &RequestContext) -> Result<()
         | Requirement::Change
         | Requirement::Operate
         | Requirement::Admin => Ok(()),
-        Requirement::LocalOnly | Requirement::Trusted if call.peer.is_local() => Ok(()),
+        Requirement::LocalOnly | Requirement::Trusted if is_local => Ok(()),
         Requirement::LocalOnly => Err(ApiError::NodeOnly),
         Requirement::Trusted => Err(ApiError::Forbidden(
-            "even with open-api, this endpoint is only available on the node itself, or to an administrator who is logged in to a master",
+            "even with open-api, this endpoint is only available at the local socket of a master, or to an administrator who is logged in",
         )),
         Requirement::Root | Requirement::VerifiedAdmin
             if call.peer == Peer::Unix && call.forward_target.is_none() =>
         {
             Ok(())
         }
-        Requirement::VerifiedAdmin if call.peer.is_local() && call.forward_target.is_none() => {
-            Ok(())
-        }
+        Requirement::VerifiedAdmin if is_local && call.forward_target.is_none() => Ok(()),
         Requirement::Root | Requirement::VerifiedAdmin => Err(ApiError::SocketOnly),
     }
 }
@@ -155,7 +178,7 @@ pub(super) fn permit(call: &RequestContext, command: &Command) -> Result<(), Api
 }
 
 fn permit_user(call: &RequestContext, command: &Command) -> Result<(), ApiError> {
-    let Some(login) = call.principal.user() else { return Ok(()) };
+    let Some(login) = call.principal.limits() else { return Ok(()) };
     if let Command::ChangeUser { name, change } = command {
         let self_service = match change {
             UserChange::PutToken { .. } | UserChange::RemoveToken { .. } => true,
@@ -198,7 +221,7 @@ fn permit_code(confinement: &Confinement<'_>, app: &App) -> Result<(), ApiError>
 
 /// Checks that the client may have these images looked up with the cluster's credentials.
 pub(super) fn permit_lookups(call: &RequestContext, images: &[String]) -> Result<(), ApiError> {
-    let Some(login) = call.principal.user() else { return Ok(()) };
+    let Some(login) = call.principal.limits() else { return Ok(()) };
     call.shared.api.store.read(|state| {
         images.iter().try_for_each(|image| Confinement { state, login }.lookup(image))
     })
@@ -211,11 +234,10 @@ fn permit_docker_socket(login: &Login) -> Result<(), ApiError> {
     })
 }
 
-/// Whether the client is a user without the role `admin` for the whole cluster.
+/// Whether the client lacks the role `admin` for the whole cluster.
 pub(super) fn is_below_admin(call: &RequestContext) -> bool {
-    call.principal
-        .user()
-        .is_some_and(|login| require_role(login, Role::Admin, CLUSTER_SCOPE).is_err())
+    let lacks_role = |login| require_role(login, Role::Admin, CLUSTER_SCOPE).is_err();
+    call.principal.agent().is_some() || call.principal.limits().is_some_and(lacks_role)
 }
 
 /// Returns the image names that the client may neither load nor remove.
@@ -228,7 +250,7 @@ pub(super) fn reserved_images(call: &RequestContext) -> BTreeSet<String> {
 /// # Errors
 /// The user lacks the permission.
 pub(super) fn permit_name(call: &RequestContext, name: &str) -> Result<(), ApiError> {
-    let Some(login) = call.principal.user() else { return Ok(()) };
+    let Some(login) = call.principal.limits() else { return Ok(()) };
     permit_path(login, name)?;
     call.shared.api.store.read(|state| Confinement { state, login }.inputs(name))
 }
@@ -242,7 +264,7 @@ pub(super) fn permit_key_space(
     space: &SpaceId,
     role: Role,
 ) -> Result<(), ApiError> {
-    let Some(login) = call.principal.user() else { return Ok(()) };
+    let Some(login) = call.principal.limits() else { return Ok(()) };
     let scopes = call.shared.api.store.read(|state| key_space_scopes(state, space));
     scopes.iter().try_for_each(|path| require_role(login, role, path))
 }
@@ -266,7 +288,7 @@ fn permit_path(login: &Login, path: &str) -> Result<(), ApiError> {
 /// # Errors
 /// The user lacks the permission.
 pub(super) fn permit_task(call: &RequestContext, task: &TaskId) -> Result<(), ApiError> {
-    let Some(login) = call.principal.user() else { return Ok(()) };
+    let Some(login) = call.principal.limits() else { return Ok(()) };
     require_role(login, Role::Operate, &app_of(task.as_str()))?;
     call.shared.api.store.read(|state| {
         let Some(app) = task.instance().and_then(|id| state.app_of(state.instances.get(&id)?))
@@ -395,13 +417,17 @@ mod tests {
                         _ => "-",
                     }
                 });
-                let of_agent = match restricted_agent::decide(endpoint) {
-                    Decision::Allowed => "yes",
-                    Decision::ByCommand => "own",
-                    _ => "-",
-                };
+                let [of_agent, of_restricted] =
+                    [false, true].map(|is_restricted| {
+                        match agent::scope(endpoint, is_restricted) {
+                            agent::Scope::All => "yes",
+                            agent::Scope::OwnTasks => "part",
+                            agent::Scope::Nothing => "-",
+                            _ => "own",
+                        }
+                    });
                 table += &format!(
-                    "{} {} {} {of_agent}\n",
+                    "{} {} {} {of_agent} {of_restricted}\n",
                     endpoint.method,
                     resource.path,
                     actual.join(" ")

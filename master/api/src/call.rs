@@ -1,8 +1,7 @@
 //! Per-request context for handlers, and the state shared by all requests.
 
-use super::access::Peer;
+use super::access::{Channel, Peer};
 use super::edit_locks::EditLocks;
-use super::error::ApiError;
 use super::limits::REQUESTS_MAX;
 use super::login::revocation::Access;
 use super::login::{Logins, Principal};
@@ -13,8 +12,9 @@ use super::web_ui::WebUi;
 use super::{Api, UsageSource};
 use crate::artifact_store::Artifacts;
 use axum::body::Body;
-use bramble_core::model::State;
+use bramble_core::model::{AgentId, GroupId, Permissions, Role, State};
 use bramble_master::masters::LeaderRoute;
+use bramble_master::streams::OpenStream;
 use bramble_protocol::settings::DEFAULT_NETWORK_NAME;
 use http::{HeaderMap, Method, Uri, header};
 use serde_json::Value;
@@ -110,6 +110,11 @@ pub(crate) struct RequestContext {
     pub(crate) shared: Arc<Shared>,
     /// Replaces the shared `Api` for this request, for example with a filtered state.
     pub(super) api_override: Option<Api>,
+    /// Whether the request's state lacks objects, because it is filtered or stale.
+    pub(crate) is_partial: bool,
+    pub(crate) channel: Channel,
+    /// The agent that has passed the client's TLS connection through to this master.
+    pub(crate) contacted_agent: Option<AgentId>,
     /// The original client, even if another node forwarded the request.
     pub(crate) peer: Peer,
     pub(crate) principal: Principal,
@@ -131,17 +136,6 @@ pub(crate) struct RequestContext {
 }
 
 impl RequestContext {
-    /// # Errors
-    /// This node has no token, or no node can join it.
-    pub(crate) fn join_token(&self) -> Result<String, ApiError> {
-        if self.shared.is_trial {
-            return Err(ApiError::Forbidden(
-                "no node can join a node in trial mode (--isolation none). Start a cluster with `sudo bramble up`",
-            ));
-        }
-        (self.api().master()?.token)().ok_or(ApiError::NoToken)
-    }
-
     /// Applies the defaults from this node's settings to a body that defines apps, pods or groups.
     pub(crate) fn definition(&self, mut body: Value) -> Value {
         if let Some(name) = &self.shared.api.store.setting(DEFAULT_NETWORK_NAME) {
@@ -156,6 +150,30 @@ impl RequestContext {
 
     /// Returns a copy of this request that is served from `state`.
     pub(crate) fn with_state(&self, state: State) -> RequestContext {
+        RequestContext { is_partial: true, ..self.with_whole_state(state) }
+    }
+
+    /// Returns a copy of this request that reaches agents through `streams`.
+    pub(crate) fn with_streams(&self, streams: Arc<dyn OpenStream>) -> RequestContext {
+        RequestContext { api_override: Some(Api { streams, ..self.api().clone() }), ..self.clone() }
+    }
+
+    /// Returns a copy of this request whose state has only what its user may see.
+    pub(crate) fn for_reader(&self, name: &str, permissions: &Permissions) -> RequestContext {
+        let store = &self.api().store;
+        match permissions.get(&GroupId::root()) {
+            Some(Role::View) => {
+                self.with_whole_state(store.read(State::clone).with_masked_variables(permissions))
+            }
+            Some(_) => self.clone(),
+            None => {
+                let filtered = store.read(|state| state.filtered_for_user(name, permissions));
+                self.with_state(filtered.with_masked_variables(permissions))
+            }
+        }
+    }
+
+    fn with_whole_state(&self, state: State) -> RequestContext {
         let store = Arc::new(self.shared.api.store.with_state(state));
         RequestContext {
             api_override: Some(Api { store, ..self.shared.api.clone() }),

@@ -41,7 +41,7 @@ pub(crate) async fn commit_for(
 ) -> Result<Committed, ApiError> {
     authorization::permit(call, &command)?;
     call.api().store.read(|state| admission::check(state, &command))?;
-    let (api, sees_orphans) = (&call.shared.api, call.api_override.is_none());
+    let (api, sees_orphans) = (&call.shared.api, !call.is_partial);
     api.store.read(|state| {
         api.leader_state()
             .volumes

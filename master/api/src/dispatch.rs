@@ -8,12 +8,14 @@ use super::error::ApiError;
 use super::limits::{REQUESTS_MAX, STREAMS_MAX};
 use super::local_access::{ConnectionTask, LocalClient};
 use super::login::revocation::{self, Access};
-use super::login::{self, Principal};
-use super::relay::{self, Forwarded, LeaderlessSince, Origin};
+use super::login::{self, Credentials, Principal};
+use super::relay::{self, Claim, Forwarded, LeaderlessSince, Origin};
 use super::transport::query::Query;
 use super::transport::reply::{self, Reply};
 use super::transport::{accept, body, compress, cors};
-use super::{Api, ApiConfig, authorization, dry_run, handlers, native, warnings, web_ui};
+use super::{
+    Api, ApiConfig, authorization, dry_run, handlers, native, transition, warnings, web_ui,
+};
 use crate::call::Content;
 use crate::call::Counts;
 use crate::call::Hangup;
@@ -108,12 +110,14 @@ async fn handle_request(
 async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply, ApiError> {
     // A request without an origin did not come through `listen`, so it gets no permissions.
     let mut origin = request.extensions().get::<Origin>().cloned().ok_or(ApiError::NoRoute)?;
-    if let Some(agent) = request.extensions().get::<crate::authorization::RestrictedAgent>() {
+    if let Some(agent) = origin.agent.as_ref().filter(|agent| agent.is_restricted) {
+        let (method, path) = (request.method(), request.uri().path());
         shared
             .api
             .store
-            .read(|state| agent.check(state, request.method(), request.uri().path()))?;
-        (origin.peer, origin.user) = (Peer::Unix, None);
+            .read(|state| authorization::check_restricted(state, &agent.id, method, path))?;
+        (origin.peer, origin.claim) = (Peer::Unix, Claim::Trusted);
+        login::remove_credentials(request.headers_mut());
     }
     if let Some((_, uri)) = endpoint::strip_service_prefix(request.uri()) {
         *request.uri_mut() = uri;
@@ -121,54 +125,97 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
     if let Some(response) = web_ui::redirect_to_https(&shared, &origin, &request) {
         return Ok(response);
     }
-    let Origin { peer, user, forward_target, .. } = origin;
     let stripped_uri = web_ui::strip_api_prefix(request.uri());
-    let from_web_ui = stripped_uri.is_some();
+    // A browser would show its own login dialog, and cache those credentials indefinitely.
+    let omits_challenge = stripped_uri.is_some()
+        || (shared.api.is_master()
+            && transition::is_closed(&shared)
+            && !login::accepts_credentials(&shared, origin.channel));
     if let Some(stripped_uri) = stripped_uri {
         *request.uri_mut() = stripped_uri;
     }
-    let (method, headers) = (request.method(), request.headers());
-    let target = endpoint::find(method, request.uri().path());
-    let behavior = target.as_ref().map(|matched| matched.resource.behavior);
+    let to_login = web_ui::redirect_to_login(&request);
+    let mut reply = serve(shared, origin, request).await.unwrap_or_else(|error| error.reply());
+    if reply.status() != StatusCode::UNAUTHORIZED {
+        return Ok(reply);
+    }
+    if omits_challenge {
+        reply.headers_mut().remove(header::WWW_AUTHENTICATE);
+    }
+    Ok(to_login.unwrap_or(reply))
+}
+
+/// Returns who has sent a request to a path with this behavior.
+async fn identify(
+    shared: &Arc<Shared>,
+    origin: &Origin,
+    behavior: Option<PathBehavior>,
+    (method, headers): (&Method, &HeaderMap),
+    connection: &ConnectionTask,
+) -> Result<Principal, ApiError> {
+    let peer = origin.peer;
     let admits_guests = matches!(behavior, Some(PathBehavior::Guests | PathBehavior::TasksOnly));
-    let connection = request.extensions().get::<ConnectionTask>().cloned().unwrap_or_default();
     let is_own_download = behavior == Some(PathBehavior::Fetchable)
         && is_read(method)
         && matches!(peer, Peer::UntrustedLocal(_, LocalClient::Node));
-    let principal = match forward_target {
+    // Handlers of public paths do not depend on the client's identity.
+    if behavior == Some(PathBehavior::Public) {
+        access::check(peer, method, headers, shared.open_api, true)?;
+        return Ok(Principal::Trusted);
+    }
+    if shared.api.is_master() && Credentials::of(headers).is_some() {
+        login::check_channel(shared, peer, origin.channel)?;
+    }
+    let principal = match origin.forward_target {
         None if is_own_download => Principal::Trusted,
-        // Handlers of public paths do not depend on the client's identity.
-        _ if behavior == Some(PathBehavior::Public) => {
-            access::check(peer, method, headers, shared.open_api, true)?;
-            Principal::Trusted
-        }
         None if behavior == Some(PathBehavior::TasksOnly) => {
-            guest(&shared, peer, (method, headers), &connection).await?
+            guest(shared, peer, (method, headers), connection).await?
         }
-        None => match login::authenticate(&shared, peer, method, headers).await {
+        None => match login::authenticate(shared, peer, method, headers).await {
             Err(
                 ApiError::AccessDenied { .. }
                 | ApiError::UntrustedLocal { .. }
-                | ApiError::Proxied { .. },
-            ) if admits_guests => guest(&shared, peer, (method, headers), &connection).await?,
-            Err(error) if error.status() == StatusCode::UNAUTHORIZED && from_web_ui => {
-                let mut response = error.reply();
-                // The browser would show its own login dialog and cache those credentials
-                // indefinitely.
-                response.headers_mut().remove(header::WWW_AUTHENTICATE);
-                return Ok(response);
-            }
-            Err(error) if error.status() == StatusCode::UNAUTHORIZED => {
-                // Redirect browsers to the login form; other clients get the error.
-                return web_ui::redirect_to_login(&request).ok_or(error);
+                | ApiError::Proxied { .. }
+                | ApiError::LoginRequired,
+            ) if admits_guests => guest(shared, peer, (method, headers), connection).await?,
+            // The master's settings decide about a remote client.
+            Err(ApiError::AccessDenied { .. })
+                if !shared.api.is_master() && matches!(peer, Peer::Tcp(_)) =>
+            {
+                access::check(peer, method, headers, false, true)?;
+                Principal::Unverified
             }
             principal => principal?,
         },
-        Some(_) => login::authenticate_forwarded(&shared, peer, user.as_deref(), headers).await?,
+        Some(_) => login::authenticate_relayed(shared, origin, headers).await?,
     };
-    if matches!(principal, Principal::Guest(_)) && !admits_guests {
-        return Err(ApiError::InvalidCredentials);
+    match principal {
+        Principal::Guest(_) if !admits_guests => Err(ApiError::InvalidCredentials),
+        Principal::Agent(_) if admits_guests && transition::is_closed(shared) => {
+            Ok(Principal::Guest(None))
+        }
+        principal => Ok(principal),
     }
+}
+
+async fn serve(
+    shared: Arc<Shared>,
+    origin: Origin,
+    mut request: Request<Body>,
+) -> Result<Reply, ApiError> {
+    let (method, headers) = (request.method(), request.headers());
+    let target = endpoint::find(method, request.uri().path());
+    let behavior = target.as_ref().map(|matched| matched.resource.behavior);
+    let connection = request.extensions().get::<ConnectionTask>().cloned().unwrap_or_default();
+    let principal = identify(&shared, &origin, behavior, (method, headers), &connection).await?;
+    let Origin { peer, forward_target, channel, agent, .. } = origin;
+    // An agent's word about its client's address only chooses among rights that the agent has anyway.
+    let peer = match &agent {
+        Some(agent) if principal.agent().is_none() && transition::is_closed(&shared) => {
+            Peer::remote(agent.address)
+        }
+        _ => peer,
+    };
     let target = target.ok_or_else(|| {
         let is_metronome =
             METRONOME_PATHS.iter().any(|path| request.uri().path().starts_with(path));
@@ -181,6 +228,9 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
     let call = RequestContext {
         shared: shared.clone(),
         api_override: None,
+        is_partial: false,
+        channel,
+        contacted_agent: agent.filter(|_| forward_target.is_none()).map(|agent| agent.id),
         peer,
         principal,
         forward_target,
@@ -281,7 +331,17 @@ async fn authorize_and_handle(
     call: &RequestContext,
     content: Content,
 ) -> Result<Reply, ApiError> {
-    let filtered = authorization::check(endpoint.requirement, target, call)?;
+    let filtered = match authorization::check(endpoint, target, call) {
+        checked
+            if matches!(call.principal, Principal::Loopback | Principal::Agent(_))
+                && !transition::is_closed(&call.shared) =>
+        {
+            let call = transition::with_old_rights(call, checked.err());
+            authorization::check(endpoint, target, &call)?;
+            Some(call)
+        }
+        checked => checked?,
+    };
     let call = filtered.as_ref().unwrap_or(call);
     if endpoint.format == ResponseFormat::Json {
         accept::require_json_accepted(&call.headers)?;

@@ -3,6 +3,8 @@
 //!
 //! Messages that start with an upper-case letter are Marathon's own, or follow its style.
 
+mod rejection;
+
 use super::access::ProxyEvidence;
 use super::local_access::LocalClient;
 use super::relay::NOT_LEADER_HEADER;
@@ -17,7 +19,7 @@ use bramble_master::streams::StreamError;
 use bramble_master::vault::VaultError;
 use bramble_protocol::native::ErrorResponse;
 use bramble_protocol::rest::error::{ErrorBody, FieldError};
-use bramble_protocol::settings::turn_on;
+use bramble_protocol::settings::{ALLOW_HTTP_CREDENTIALS, turn_on};
 use bramble_protocol::timestamp;
 use http::{HeaderValue, StatusCode, header};
 use std::net::IpAddr;
@@ -145,15 +147,14 @@ pub(crate) enum ApiError {
     #[error("this endpoint requires a connection upgrade to {0}")]
     UpgradeNeeded(&'static str),
     #[error(
-        "requests from {peer} are not allowed: authenticate as a user (`bramble user create`), \
-         connect from the node itself (local socket or 127.0.0.1, for example over SSH), or \
-         {}",
+        "requests from {peer} are not allowed: log in over HTTPS (`bramble login`) as a user (`bramble user create`), \
+         use the local socket of a master, for example over SSH, or {}",
         turn_on("open-api")
     )]
     AccessDenied { peer: IpAddr },
     #[error(
         "the framework is not authenticated. Send a user's credentials, or connect to 127.0.0.1 \
-         on a node as root or from an app with the label BRAMBLE_FRAMEWORK=true"
+         from an app with the label BRAMBLE_FRAMEWORK=true"
     )]
     FrameworkUnauthenticated,
     #[error(
@@ -175,6 +176,29 @@ pub(crate) enum ApiError {
          own networks unless http is also set ([::]:8080 admits everyone)"
     )]
     ExternalNetwork { peer: IpAddr },
+    #[error(
+        "this request needs a user's password or token, because the cluster has an administrator. Root on a \
+         master can use the local socket instead: `curl --unix-socket /run/bramble/bramble.sock`, or the CLI without --url"
+    )]
+    LoginRequired,
+    #[error(
+        "without credentials, 127.0.0.1 can manage apps, but not users, tokens, nodes or settings. Run the CLI as root \
+         on a master without --url, or create an administrator with the setup code that `bramble up` prints"
+    )]
+    SetupRequired,
+    #[error(
+        "this node is an agent, whose root sees only the cluster's status and its own tasks. Run the command on a \
+         master, or log in with `bramble login`"
+    )]
+    AgentDenied,
+    #[error(
+        "credentials are not accepted over plain HTTP from another host, where anyone on the network can read them. \
+         Use https:// on the same port"
+    )]
+    PlainCredentials,
+    /// A master's refusal of the client of an agent.
+    #[error("{message}")]
+    RefusedByMaster { status: StatusCode, message: String, challenges: bool },
     #[error("invalid user name, password or token")]
     InvalidCredentials,
     #[error("too many failed logins from your address. Try again in {seconds} s")]
@@ -204,14 +228,11 @@ pub(crate) enum ApiError {
     Forbidden(&'static str),
     #[error("{0} require all masters to be upgraded and the update-grace period to expire")]
     UpgradeFirst(&'static str),
-    #[error("the cluster already has users. Log in as one of them")]
+    #[error("the cluster already has an administrator. Log in instead")]
     HasUsers,
     #[error("{user} already has a token named {name}, which may be in use")]
     TokenExists { user: String, name: String },
-    #[error(
-        "this endpoint is only available on the node itself. Use its local socket or \
-         127.0.0.1"
-    )]
+    #[error("this endpoint is only available at the local socket of a master")]
     NodeOnly,
     #[error("cross-origin changes from {origin} are not allowed")]
     ForeignOrigin { origin: String },
@@ -270,6 +291,10 @@ impl ApiError {
             Self::Stopped(app) => {
                 Remedy::run("start it", Operation::Start { app: app.to_string() })
             }
+            Self::PlainCredentials => Remedy::run(
+                "if the client cannot, an administrator can allow HTTP",
+                Operation::set(ALLOW_HTTP_CREDENTIALS.name, "true"),
+            ),
             Self::VolumeUnknown(_) => Remedy::run("list the volumes", Operation::ListVolumes),
             Self::NotGranted { group, grants, .. } => Remedy::run(
                 "an administrator can allow it",
@@ -284,10 +309,11 @@ impl ApiError {
                 "choose another name, or revoke it first",
                 Operation::RemoveToken { user: user.clone(), token: name.clone(), derived: false },
             ),
-            Self::ImageInUse { name, .. } => Remedy::run(
-                "remove the app first, or use force",
-                Operation::RemoveImage { image: name.clone(), force: true },
-            ),
+            Self::ImageInUse { name, .. } => Remedy::outside("first remove the apps that use it")
+                .and_run(
+                    "or use force",
+                    Operation::RemoveImage { image: name.clone(), force: true },
+                ),
             Self::AgentUnreachable { name, .. } => Remedy::outside("try again when it reconnects")
                 .and_run("if it is lost", Operation::replace_node(name)),
             _ => return None,
@@ -341,6 +367,7 @@ impl ApiError {
             | E::Proxied { .. }
             | E::FrameworkUnauthenticated
             | E::ExternalNetwork { .. }
+            | E::LoginRequired
             | E::InvalidCredentials => StatusCode::UNAUTHORIZED,
             E::NoMetronome => StatusCode::NOT_FOUND,
             E::TooManyLogins { .. } => StatusCode::TOO_MANY_REQUESTS,
@@ -350,6 +377,9 @@ impl ApiError {
             | E::UntrustedImage { .. }
             | E::Forbidden(_)
             | E::NodeOnly
+            | E::SetupRequired
+            | E::AgentDenied
+            | E::PlainCredentials
             | E::SocketOnly
             | E::ForeignOrigin { .. } => StatusCode::FORBIDDEN,
             E::UpgradeFirst(_)
@@ -372,12 +402,12 @@ impl ApiError {
             | E::NoAgent
             | E::ProposeTimeout
             | E::AgentTimeout => StatusCode::SERVICE_UNAVAILABLE,
-            E::Docker(status, _) => *status,
+            E::Docker(status, _) | E::RefusedByMaster { status, .. } => *status,
             E::WithRemedy(error, _) => error.status(),
             E::Artifact(error) => artifact_status(error),
             E::Administration(error) => administration_status(error),
             E::Vault(_) | E::Backup(_) => StatusCode::INTERNAL_SERVER_ERROR,
-            E::Propose(ProposeError::Rejected(rejection)) => rejection_status(rejection),
+            E::Propose(ProposeError::Rejected(rejection)) => rejection::status(rejection),
             E::Propose(ProposeError::TooLarge { .. }) => StatusCode::PAYLOAD_TOO_LARGE,
             E::Propose(ProposeError::NotLeader | ProposeError::Unavailable(_)) => {
                 StatusCode::SERVICE_UNAVAILABLE
@@ -396,7 +426,7 @@ impl ApiError {
     /// Returns the error message for the client.
     pub(crate) fn message(&self) -> String {
         match self {
-            ApiError::Propose(ProposeError::Rejected(rejection)) => rejection_message(rejection),
+            ApiError::Propose(ProposeError::Rejected(rejection)) => rejection::message(rejection),
             other => other.remedy().map_or_else(|| other.to_string(), |remedy| remedy.after(other)),
         }
     }
@@ -449,6 +479,8 @@ impl ApiError {
             | ApiError::UntrustedLocal { .. }
             | ApiError::Proxied { .. }
             | ApiError::FrameworkUnauthenticated
+            | ApiError::LoginRequired
+            | ApiError::RefusedByMaster { challenges: true, .. }
             | ApiError::InvalidCredentials => {
                 let challenge =
                     HeaderValue::from_static("Basic realm=\"bramble\", charset=\"UTF-8\"");
@@ -518,68 +550,6 @@ impl From<VaultError> for ApiError {
             VaultError::Propose(error) => ApiError::Propose(error),
             error => ApiError::Vault(error),
         }
-    }
-}
-
-fn rejection_status(rejection: &Rejection) -> StatusCode {
-    match rejection {
-        Rejection::AppUnknown(_)
-        | Rejection::JobUnknown(_)
-        | Rejection::RunUnknown(_)
-        | Rejection::GroupUnknown(_)
-        | Rejection::DeploymentUnknown(_)
-        | Rejection::AgentUnknown(_)
-        | Rejection::NodeUnknown(_)
-        | Rejection::UserUnknown(_)
-        | Rejection::TokenUnknown { .. }
-        | Rejection::NetworkUnknown(_)
-        | Rejection::Project(bramble_core::command::ProjectRejection::Unknown(_))
-        | Rejection::NoBackupSchedule
-        | Rejection::Volume(bramble_core::command::VolumeRejection::Unknown(_))
-        | Rejection::Framework(bramble_core::command::FrameworkRejection::Unknown(_))
-        | Rejection::SecretUnknown(_) => StatusCode::NOT_FOUND,
-        Rejection::DependencyCycle
-        | Rejection::JobCycle(_)
-        | Rejection::ParentUnknown { .. }
-        | Rejection::PathTaken(..) => StatusCode::UNPROCESSABLE_ENTITY,
-        Rejection::DeploymentsFull { .. }
-        | Rejection::JobsFull { .. }
-        | Rejection::CallbacksFull { .. }
-        | Rejection::AgentSettingsFull { .. }
-        | Rejection::UsersFull { .. }
-        | Rejection::TokensFull { .. }
-        | Rejection::NetworksFull { .. }
-        | Rejection::SecretsFull { .. }
-        | Rejection::SecretsTooLarge { .. } => StatusCode::FORBIDDEN,
-        Rejection::ServicePortsExhausted { .. } => StatusCode::INTERNAL_SERVER_ERROR,
-        Rejection::Key(error) => match error.kind.describe().1 {
-            // In this API, 403 means that the user lacks a permission.
-            403 => StatusCode::CONFLICT,
-            status => StatusCode::from_u16(status).unwrap_or(StatusCode::CONFLICT),
-        },
-        // Every other rejection is a conflict with the current state of the cluster.
-        _ => StatusCode::CONFLICT,
-    }
-}
-
-fn rejection_message(rejection: &Rejection) -> String {
-    match rejection {
-        Rejection::AppExists(id) => format!("An app with id [{id}] already exists."),
-        Rejection::PodExists(id) => format!("A pod with id [{id}] already exists."),
-        Rejection::AppUnknown(id) => format!("App '{id}' does not exist"),
-        Rejection::PathTaken(_, id) => format!("An app with the path {id} already exists."),
-        Rejection::GroupUnknown(id) => format!("Group '{id}' does not exist"),
-        Rejection::GroupExists(id) => {
-            format!("Group {id} is already created. Use PUT to change this group.")
-        }
-        Rejection::DeploymentUnknown(id) => format!("DeploymentPlan {id} does not exist"),
-        Rejection::DeploymentsFull { max } => {
-            format!("Max number ({max}) of running deployments is achieved. Wait for one to end.")
-        }
-        Rejection::ServicePortsExhausted { begin, end } => {
-            format!("All ports in the range [{begin}-{end}] are already in use")
-        }
-        other => other.to_string(),
     }
 }
 

@@ -35,6 +35,7 @@ mod network_permissions;
 mod openapi;
 mod relay;
 mod static_pages;
+mod transition;
 mod transport;
 mod waiting;
 mod warnings;
@@ -48,7 +49,7 @@ pub use waiting::while_waiting;
 
 use crate::artifact_store::Artifacts;
 use crate::log_levels::LogLevels;
-use bramble_core::model::{NodeId, State};
+use bramble_core::model::{AgentId, NodeId, State};
 use bramble_master::backup::BackupSource;
 use bramble_master::callers::Callers;
 use bramble_master::events::Hub;
@@ -136,7 +137,7 @@ pub enum ServeError {
     },
 }
 
-/// Returns the join token of this cluster, if this node has it.
+/// Returns the cluster's own join token, if this node has it.
 pub type TokenSource = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 /// Returns the node's local view: a state with only its own tasks.
 pub type LocalStateSource = Arc<dyn Fn() -> LocalStateFuture + Send + Sync>;
@@ -145,8 +146,9 @@ pub type LocalStateFuture = Pin<Box<dyn Future<Output = State> + Send>>;
 /// Returns the TLS certificates of apps.
 pub type CertificateSource = Arc<dyn Fn() -> Vec<HostCertificate> + Send + Sync>;
 
-/// Returns the TLS configuration for a new connection, or `None` if there is no certificate.
-pub type TlsSource = Arc<dyn Fn() -> Option<Arc<ServerConfig>> + Send + Sync>;
+/// Returns the TLS configuration for a new connection, or `None` if there is no certificate. The argument is the
+/// agent that passes the connection through.
+pub type TlsSource = Arc<dyn Fn(Option<&AgentId>) -> Option<Arc<ServerConfig>> + Send + Sync>;
 
 /// Makes this master step down as leader shortly.
 pub type StepDown = Arc<dyn Fn() + Send + Sync>;
@@ -265,9 +267,8 @@ pub async fn serve(
     relayed: mpsc::Receiver<Relayed>,
     shutdown: CancellationToken,
 ) -> Result<(), ServeError> {
-    let tls = api.tls.clone();
-    let router = dispatch::router(api, &config, listeners.http(), shutdown.clone());
-    transport::listen::run(listeners, relayed, (router, tls), shutdown).await
+    let router = dispatch::router(api.clone(), &config, listeners.http(), shutdown.clone());
+    transport::listen::run(listeners, relayed, (router, api), shutdown).await
 }
 
 #[cfg(test)]

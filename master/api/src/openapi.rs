@@ -32,7 +32,7 @@ fn permission(endpoint: &Endpoint) -> &'static str {
         }
         Requirement::Admin => "Requires the admin role.",
         Requirement::Trusted | Requirement::VerifiedAdmin => {
-            "Requires the admin role or a local client, even with --open-api."
+            "Requires the admin role or the socket of a master, even with --open-api."
         }
         Requirement::LocalOnly => "Available only to clients on the node.",
         Requirement::Root => "Available only through the node's Unix socket.",

@@ -9,12 +9,13 @@ mod peer_masters;
 mod pipe;
 mod remote;
 
-pub use forwarded::serve_forwarded;
+pub use forwarded::{serve_forwarded, serve_forwarded_by_master};
 pub use peer_masters::{PeerMasters, Ping};
 pub use remote::RemoteMasters;
 
-use bramble_core::model::NodeId;
+use bramble_core::model::{AgentId, NodeId};
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -69,7 +70,7 @@ pub trait Masters: Send + Sync + 'static {
     /// Subscribes to changes of the leader.
     fn leader_route(&self) -> watch::Receiver<LeaderRoute>;
 
-    /// Connects to a master's API.
+    /// Connects to the API of a master. On a master, `node` can also be an agent.
     fn open<'a>(&'a self, node: &'a NodeId) -> OpenFuture<'a>;
 
     /// Returns the number of packets received on the connection to a master's API, if known.
@@ -84,8 +85,15 @@ pub trait Masters: Send + Sync + 'static {
 
 /// A connection on which another node forwards an API request.
 pub struct Relayed {
-    pub is_restricted: bool,
-    /// The node that opened the connection; it was a member at that time.
-    pub from: NodeId,
+    /// `None` if a master has opened the connection.
+    pub agent: Option<RelayingAgent>,
     pub pipe: BoxPipe,
+}
+
+/// An agent that forwards its clients' requests. It was a member when it opened the connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RelayingAgent {
+    pub id: AgentId,
+    pub address: SocketAddr,
+    pub is_restricted: bool,
 }

@@ -3,13 +3,15 @@
 use crate::store::Store;
 use crate::vault::{Vault, VaultError};
 use bramble_core::date::DAY_MS;
-use bramble_core::model::State;
+use bramble_core::model::{AgentId, State};
+use bramble_core::services;
 use bramble_net::{HttpsCa, HttpsCaError, certified_key, web_server_by_host};
 use bramble_protocol::secret::Secret;
 use bramble_protocol::{API_HOST, HTTPS_CA_SECRET, acme_certificate_secret};
 use nix::ifaddrs::getifaddrs;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use thiserror::Error;
@@ -68,7 +70,8 @@ pub struct ApiTls {
     pub vault: Arc<Vault>,
     /// The node's name.
     pub name: String,
-    pub cached: Mutex<Option<CachedTlsConfig>>,
+    /// By the agent whose connections a configuration is for.
+    pub cached: Mutex<BTreeMap<Option<AgentId>, CachedTlsConfig>>,
 }
 
 /// The current TLS configuration and the inputs it was built from.
@@ -78,15 +81,23 @@ pub struct CachedTlsConfig {
 }
 
 impl ApiTls {
-    /// Returns the TLS configuration for a new connection, or `None` until the cluster has an HTTPS
-    /// CA, which is created with the first user.
-    pub fn config(&self) -> Option<Arc<ServerConfig>> {
+    /// Returns the TLS configuration for a new connection to this node, or for one that `agent` passes through.
+    /// Returns `None` until the first leader has created the HTTPS CA.
+    pub fn config(&self, agent: Option<&AgentId>) -> Option<Arc<ServerConfig>> {
         let now = self.store.date().0;
         let (version, ca_secret, cluster_address) = self.store.read(|state| {
             let version = state.secrets.get(HTTPS_CA_SECRET)?.version;
             Some((version, self.vault.open(state, HTTPS_CA_SECRET), state.settings.cluster_address))
         })?;
-        let names = names_of(&self.name, api_addresses(cluster_address));
+        let names = match agent {
+            None => names_of(&self.name, api_addresses(cluster_address)),
+            Some(id) => self.store.read(|state| {
+                let loopback = Some(Ipv4Addr::LOCALHOST.into());
+                let addresses =
+                    [services::address(state, id), cluster_address.map(Into::into), loopback];
+                names_of(&state.agent_name(id), addresses.into_iter().flatten())
+            }),
+        };
         let acme_hosts = self.store.read(|state| self.store.settings(state).acme_hosts());
         let ordered = acme_hosts.iter().filter_map(|host| {
             let pem =
@@ -96,7 +107,9 @@ impl ApiTls {
         // Each day has its own certificate, which also covers a correction of the date in either direction.
         let cache_key = (version, names, now / DAY_MS, ordered.collect::<Vec<_>>());
         let mut cached = self.cached.lock();
-        if let Some(cached) = cached.as_ref().filter(|cached| cached.cache_key == cache_key) {
+        if let Some(cached) =
+            cached.get(&agent.cloned()).filter(|cached| cached.cache_key == cache_key)
+        {
             return Some(cached.config.clone());
         }
         let seconds = i64::try_from(now / 1000).unwrap_or_default();
@@ -109,7 +122,7 @@ impl ApiTls {
             (issued.ok()?, cache_key.3.iter().map(|(host, pem)| (host.as_str(), pem.expose())));
         let usable = ordered.filter(|(_, pem)| certified_key(pem).is_ok());
         let config = web_server_by_host(usable.chain([(API_HOST, issued.expose())])).ok()?;
-        *cached = Some(CachedTlsConfig { cache_key, config: config.clone() });
+        cached.insert(agent.cloned(), CachedTlsConfig { cache_key, config: config.clone() });
         Some(config)
     }
 }

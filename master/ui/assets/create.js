@@ -47,6 +47,7 @@ const texts = JSON.parse(form.dataset.texts);
  * @type {string | undefined}
  */
 const edited = form.dataset.edited;
+const isPrivate = 'private' in form.dataset && !edited;
 const editedPath = ('pod' in form.dataset ? paths.PutPod : paths.PutApp)(edited?.slice(1) ?? '');
 /** @param {string} name @param {ParentNode} [within] */
 const field = (name, within = form) => one(`[name="${CSS.escape(name)}"]`, within);
@@ -54,7 +55,7 @@ const json = field('@json');
 const singleFields = all('.as-form [name]:not([name^="@"])', form);
 
 /** @type {any} */
-let app = { id: '', cpus: 0.1, mem: 128, instances: 1 };
+let app = { id: '', cpus: 0.1, mem: 128, instances: 1, ...(isPrivate && { networks: [{ mode: 'container' }] }) };
 /**
  * The edited app as it was loaded.
  * @type {any}
@@ -129,6 +130,12 @@ function addRow(list, item = {}) {
   return row;
 }
 
+/** Returns the network of the app's group, if the user's role is for groups. The shared bridge needs a grant. */
+function groupNetwork() {
+  const group = String(app.id ?? '').split('/').filter(Boolean).slice(0, -1);
+  return isPrivate && group.length ? `${group.join('.')}.bridge` : '';
+}
+
 /** @param {any} list */
 function storeList(list) {
   const rows = all('.item', list).map((row) => {
@@ -140,7 +147,7 @@ function storeList(list) {
   });
   listOf(list.dataset.list).store(app, rows, {
     mode: field('@network').value,
-    name: field('@networkName').value.trim(),
+    name: field('@networkName').value.trim() || groupNetwork(),
   });
 }
 
@@ -150,7 +157,7 @@ function storeList(list) {
  */
 function store(target) {
   showApplicable();
-  const isAboutNetwork = /^(@network|container\.docker\.image)/.test(target.name ?? '');
+  const isAboutNetwork = /^(@network|container\.docker\.image)/.test(target.name ?? '') || (isPrivate && target.name === 'id');
   if (target.name === '@autoscale') {
     const defaults = { MIN: '1', MAX: String(Math.max(4, app.instances ?? 1)), CPU: '70%' };
     for (const name of Object.keys(app.labels ?? {}))
@@ -223,6 +230,9 @@ function check(isFinal) {
   if (!isSingleApp(app)) return undefined;
   const id = String(app.id ?? '');
   const fields = [];
+  const names = all('[data-list=env] .item [name=name]', form).map((input) => input.value.trim());
+  const repeated = names.find((name, index) => name && names.indexOf(name) < index);
+  if (repeated) fields.push({ path: `/env/${repeated}`, message: texts.duplicate });
   if (isFinal && !app.container?.docker?.image && !app.cmd && !app.args)
     fields.push({ path: '/container/docker/image', message: texts.missingImage });
   if (isFinal && !id) fields.push({ path: '/id', message: texts.missingId });

@@ -180,8 +180,14 @@ async function submit() {
   return location.assign(`/ui/apps/${encode(value.changes[0].id.split('/')[1])}`);
 }
 
-form.oninput = () => {
-  isDirty = true;
+function revealValues() {
+  const type = one('[name=show-values]').checked ? 'text' : 'password';
+  all('[data-list=variables] [name=value]').forEach((input) => Object.assign(input, { type }));
+}
+
+form.oninput = (/** @type {any} */ { target }) => {
+  if (target.name === 'show-values') revealValues();
+  else isDirty = true;
 };
 form.onclick = (/** @type {any} */ { target }) => {
   const button = target.closest('[data-list] button');
@@ -192,6 +198,7 @@ form.onclick = (/** @type {any} */ { target }) => {
     button.closest('.item').remove();
     one('[data-add]', list).focus();
   } else one('[name]', addRow(list)).focus();
+  revealValues();
 };
 form.onsubmit = async (/** @type {Event} */ event) => {
   event.preventDefault();

@@ -75,6 +75,10 @@ pub struct Request<'a> {
     pub language: Language,
     /// `None` for a local user on the node, who has all permissions.
     pub user: Option<(&'a str, &'a Permissions)>,
+    /// Whether that local user can only manage apps, because no administrator has been created.
+    pub needs_setup: bool,
+    /// The name of the browser's session.
+    pub session: Option<&'a str>,
 }
 
 impl<'a> Request<'a> {
@@ -86,7 +90,10 @@ impl<'a> Request<'a> {
 
     /// Whether the user has at least this role at `path`.
     pub fn may(&self, role: Role, path: &str) -> bool {
-        self.user.is_none_or(|(_, permissions)| role_at(permissions, path) >= Some(role))
+        match self.user {
+            Some((_, permissions)) => role_at(permissions, path) >= Some(role),
+            None => role < Role::Admin || !self.needs_setup,
+        }
     }
 
     /// Whether the user may change apps in any group.

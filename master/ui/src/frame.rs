@@ -89,6 +89,9 @@ fn navigation(context: &Context<'_>) -> Markup {
         }
         div.account {
             (languages(t))
+            @if request.needs_setup {
+                a href="/ui/login?setup=true" { (icon("user")) span.clip { (t.first_user()) } }
+            }
             @if let Some((user, _)) = request.user {
                 a href="/ui/settings" { (icon("user")) span.clip { (user) } }
                 form method="post" action="/ui/logout" { button { (icon("power")) (t.log_out()) } }

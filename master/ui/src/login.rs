@@ -89,11 +89,10 @@ pub fn login(t: Language, LoginForm { next, error, stage }: LoginForm<'_>) -> St
 }
 
 /// Renders a page that links to `url`, and explains the certificate warning that follows.
-pub fn continue_to_https(t: Language, url: &str, is_user_created: bool) -> String {
+pub fn continue_to_https(t: Language, url: &str) -> String {
     let content = html! {
         section.card.stack {
             h1 { (t.https_title()) }
-            @if is_user_created { (user_created(t)) }
             p { (t.https_certificate_hint()) }
             small { (t.https_trust_hint()) " " code { "bramble ca" } }
             a.button.primary href=(url) { (t.https_continue()) }

@@ -6,7 +6,7 @@ pub use crate::views::node_loss::what_if;
 pub use crate::views::stored_backups::stored_backups;
 pub use crate::views::system::NodeSystem;
 
-use crate::components::{Action, Chart, Input, Table, Tone, badge, empty};
+use crate::components::{Action, Chart, Input, Table, Tone, badge, checkbox, empty};
 use crate::context::Request;
 use crate::format::{self, document};
 use crate::texts::Language;
@@ -105,7 +105,7 @@ pub fn masters(t: Language, masters: &[MasterView]) -> String {
 }
 
 /// Renders the instructions for joining a node, with the token as text and as a QR code.
-pub fn join(t: Language, token: &str, qr_modules: &[Vec<bool>]) -> String {
+pub fn join(t: Language, (token, is_agent): (&str, bool), qr_modules: &[Vec<bool>]) -> String {
     let side = qr_modules.len() + 2 * QR_BORDER;
     let mut path = String::new();
     for (y, row) in qr_modules.iter().enumerate() {
@@ -115,12 +115,15 @@ pub fn join(t: Language, token: &str, qr_modules: &[Vec<bool>]) -> String {
     }
     let rotate = Action::new(t.new_token(), op::RotateJoinToken::new());
     document(html! { div.stack {
+        p.muted { @if is_agent { (t.add_agent_hint()) } @else { (t.add_master_hint()) } }
         p { (t.join_settings_hint()) }
         pre tabindex="0" { "token = \"" (token) "\"" }
         p { (t.join_cloud_init_hint()) }
         form.stack method="get" action="/ui/vendor-data" {
             (Input { hint: t.release_url_hint(), ..Input::new(t.release_url(), "from") })
             (Input { hint: t.release_checksum_hint(), ..Input::new(t.release_checksum(), "checksum") })
+            input type="hidden" name="agent" value=(is_agent);
+            (checkbox(t.never_expires(), "lasting"))
             div { button.button { (t.download_vendor_data()) } }
         }
         p { (t.join_hint()) }

@@ -15,10 +15,13 @@ import pathlib
 import re
 import signal
 import socket
+import ssl
 import struct
 import subprocess
 import time
 
+ANY_CERTIFICATE = ssl.create_default_context()
+ANY_CERTIFICATE.check_hostname, ANY_CERTIFICATE.verify_mode = False, ssl.CERT_NONE
 SECTOR = 512
 GRUB_BLOCK = 1024
 GRUB_HEADER = b"# GRUB Environment Block\n"
@@ -219,13 +222,17 @@ class Emulator:
     @property
     def url(self):
         host, port = self.network.api()
-        return f"http://{host}:{port}"
+        return f"{'https' if self.login else 'http'}://{host}:{port}"
 
     def get(self, path, seconds=5):
         """Returns the JSON response, or None."""
         connection = None
         try:
-            connection = http.client.HTTPConnection(*self.network.api(), timeout=seconds)
+            if self.login:
+                connection = http.client.HTTPSConnection(*self.network.api(), timeout=seconds,
+                                                         context=ANY_CERTIFICATE)
+            else:
+                connection = http.client.HTTPConnection(*self.network.api(), timeout=seconds)
             told = {"Authorization": f"Basic {base64.b64encode(self.login.encode()).decode()}"}
             connection.request("GET", path, headers=told if self.login else {})
             answer = connection.getresponse()
@@ -239,7 +246,8 @@ class Emulator:
 
     def post(self, path, body):
         """Posts with curl, as a user would."""
-        command = ["curl", "-sS", "--fail-with-body", "-m", "60", *(["-u", self.login] if self.login else []),
+        command = ["curl", "-sSk", "--fail-with-body", "-m", "60",
+                   *(["-u", self.login] if self.login else []),
                    "-H", "Content-Type: application/json", "-d", json.dumps(body), self.url + path]
         done = subprocess.run(command, capture_output=True, text=True)
         assert done.returncode == 0, f"{path}: {done.stdout} {done.stderr}"

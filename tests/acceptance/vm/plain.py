@@ -88,14 +88,15 @@ def add_user(pc):
     screen = lambda: re.search(r"setup code ([A-Z0-9]{4}-[A-Z0-9]{4}) ", pc.tail())
     code = pc.until(lambda found: found, screen, SECONDS_MAX)[1]
     form = ["-d", f"code={code}", "-d", f"user={USER}", "-d", f"password={PASSWORD}"]
+    pc.login = f"{USER}:{PASSWORD}"
     done = subprocess.run(
-        ["curl", "-sS", "-m", "60", "-w", "%{http_code}", *form, f"{pc.url}/ui/first-user"],
+        ["curl", "-sSk", "-m", "60", "-w", "%{http_code}", *form, f"{pc.url}/ui/first-user"],
         capture_output=True, text=True)
     assert done.stdout == "303", f"{done.stdout} {done.stderr}"
     say("created the first user with the setup code")
     # Password hashing on this CPU exceeds the request timeout, so use a token.
     done = subprocess.run(
-        ["curl", "-sS", "-m", "100", "-X", "PUT", "-u", f"{USER}:{PASSWORD}",
+        ["curl", "-sSk", "-m", "100", "-X", "PUT", "-u", pc.login,
          "-H", "Content-Type: application/json", "-d", "{}", f"{pc.url}/v1/bramble/whoami/tokens/test"],
         capture_output=True, text=True)
     return f"{USER}:{json.loads(done.stdout)['token']}"

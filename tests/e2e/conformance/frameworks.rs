@@ -1,6 +1,6 @@
 //! Unmodified Mesos frameworks run real work.
 
-use bramble_tests::{BusyboxImage, Client, Node, e2e, require_programs, succeed};
+use bramble_tests::{BusyboxImage, Client, Node, e2e, eventually, require_programs, succeed};
 
 fn start(client: fn() -> Client) -> (Client, Node) {
     (client(), Node::builder().arg("--allow-host-volumes").start())
@@ -25,6 +25,40 @@ fn toil_runs_a_workflow_in_its_own_executor() {
     toil.args(["--defaultMemory=400M", "--defaultDisk=10M"]);
     assert!(succeed(toil).contains("result 29"));
     node.wait_clean();
+}
+
+#[e2e(full, slots = 2, seconds = 20)]
+fn the_guides_app_runs_toil_in_a_cluster_with_an_administrator() {
+    let (client, node) = start(Client::mesos);
+    let added = node.bramble_with_input(&["user", "create", "ann", "admin"], b"long-password");
+    assert!(added.status.success(), "{added:?}");
+    let jobs = node.root().join("jobs");
+    std::fs::create_dir(&jobs).unwrap();
+    std::fs::write(jobs.join("workflow.py"), include_str!("mesos/workflow.py")).unwrap();
+    let [installation, jobs] = [client.path(""), jobs].map(|path| path.display().to_string());
+    node.succeeds(&[
+        "role",
+        "set",
+        "toil",
+        &format!("--mount={installation}:ro"),
+        &format!("--mount={jobs}"),
+    ]);
+    let mut blocks = include_str!("../../../docs/guides/frameworks.md").split("```");
+    let app = blocks
+        .find_map(|block| block.strip_prefix("json\n").filter(|app| app.contains("toil")))
+        .unwrap();
+    let app = app
+        .replace("toil/bin", "toil/venv/bin")
+        .replace("/opt/toil", installation.trim_end_matches('/'))
+        .replace("/srv/jobs", &jobs);
+    let app =
+        app.replace("--mesosRole toil", "--mesosRole toil --defaultMemory=400M --defaultDisk=10M");
+    node.api("POST", "/v2/apps", Some(&app)).expect(201);
+    eventually("the result", || {
+        let output = node.bramble(&["logs", "toil"]);
+        assert!(!String::from_utf8_lossy(&output.stderr).contains("Traceback"), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).contains("result 29").then_some(())
+    });
 }
 
 #[e2e(full)]

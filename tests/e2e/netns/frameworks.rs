@@ -47,8 +47,14 @@ fn a_framework_and_its_tasks_survive_a_leader_change() {
     let next = cluster.lab.node(cluster.leader_among(&others));
     info["failover_timeout"] = 600.into();
     let subscribe = || {
-        Scheduler::try_subscribe(next, "http://localhost:8080", json!({"framework_info": info}))
-            .ok()
+        let token = cluster.lab.node(agent).api_token();
+        Scheduler::try_subscribe_with(
+            next,
+            "http://localhost:8080",
+            token,
+            json!({"framework_info": info}),
+        )
+        .ok()
     };
     let mut scheduler = cluster.wait_for("a subscription", subscribe);
     assert_eq!(scheduler.peek("ends"), unacknowledged);

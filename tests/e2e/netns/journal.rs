@@ -35,8 +35,7 @@ fn the_journal_survives_a_power_cut_and_the_loss_of_the_leader() {
     });
     let agent = cluster.lab.node(3);
     let listed = agent.succeeds(&["events", "gone", "--since", "1h"]);
-    let deletion = format!("/gone was deleted by local user ({}).", agent.name);
-    assert_eq!(listed.matches(&deletion).count(), 1, "{listed}");
+    assert_eq!(listed.matches("/gone was deleted by tests").count(), 1, "{listed}");
 }
 
 #[e2e(slots = 3)]
@@ -150,5 +149,10 @@ fn a_browser_shows_what_happened_during_the_night() {
     (0..2).for_each(|host| cluster.lab.power_off(host));
     (0..2).for_each(|host| cluster.lab.power_on(host));
     cluster.wait_healthy();
+    let added = cluster
+        .lab
+        .node(0)
+        .bramble_with_input(&["user", "create", "ann", "admin"], b"ann-password");
+    assert!(added.status.success(), "{added:?}");
     browser.run(cluster.lab.node(0), "night.py");
 }

@@ -19,8 +19,8 @@ fn a_new_token_works_at_once_and_its_streams_end_with_it() {
     root.running("web", 1);
     let curl = |host: usize, token: &str, path: &str| {
         let mut curl = cluster.lab.node((host + 1) % 4).inside("curl");
-        curl.args(["-sSf", "-H", &format!("Authorization: Bearer {}", token.trim())]);
-        curl.arg(format!("http://{}:8080{path}", cluster.lab.address(host)));
+        curl.args(["-sSfk", "--http1.1", "-H", &format!("Authorization: Bearer {}", token.trim())]);
+        curl.arg(format!("https://{}:8080{path}", cluster.lab.address(host)));
         curl
     };
     for number in 0..20 {

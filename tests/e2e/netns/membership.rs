@@ -179,7 +179,8 @@ fn removing_a_master_rotates_the_keys() {
     }
     cluster.leader_among(&other_masters);
     cluster.wait_for("all are back", || (cluster.connected(other_masters[0])? == 4).then_some(()));
-    assert_eq!(cluster.run_ok(other_masters[0], &["token"]).trim(), token);
+    let (prefix, _secret) = token.rsplit_once('-').unwrap();
+    assert!(cluster.run_ok(other_masters[0], &["token"]).starts_with(prefix));
 }
 
 #[e2e(slots = 2)]

@@ -7,6 +7,7 @@ mod backups;
 mod blackout;
 mod bootstrap;
 mod clocks;
+mod closed;
 mod cluster;
 mod cluster_address;
 mod consistency;

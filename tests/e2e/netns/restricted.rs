@@ -22,6 +22,13 @@ fn deploy(master: &Node, name: &str, node: &str, port: u16) {
     master.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
 }
 
+fn with_ordinary_agent() -> Cluster {
+    let cluster = Cluster::form(1, 1);
+    deploy(cluster.lab.node(0), "payroll", "master1", 9001);
+    cluster.lab.node(0).running("payroll", 1);
+    cluster
+}
+
 fn start() -> Cluster {
     let mut cluster = Cluster::of(hosts(1, 2), 1);
     cluster.start_some(1);
@@ -99,7 +106,15 @@ fn it_runs_stores_and_reaches_only_what_it_was_given() {
 
 #[e2e(slots = 2)]
 fn its_messages_about_others_have_no_effect() {
-    let mut cluster = start();
+    run_script(start(), true);
+}
+
+#[e2e(slots = 2)]
+fn an_ordinary_agents_messages_about_others_have_no_effect() {
+    run_script(with_ordinary_agent(), false);
+}
+
+fn run_script(mut cluster: Cluster, is_restricted: bool) {
     let login = ["registry", "login", "--force", "-u", "ann", "payroll.test"];
     assert!(cluster.lab.node(0).bramble_with_input(&login, b"sesame").status.success());
     cluster.lab.kill(1);
@@ -107,7 +122,7 @@ fn its_messages_about_others_have_no_effect() {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             cluster.lab.node(1).enter_network();
-            runtime.block_on(script::run(&cluster));
+            runtime.block_on(script::run(&cluster, is_restricted));
         });
     });
 }

@@ -5,7 +5,7 @@ use crate::scenarios::full_backup::text;
 use crate::scenarios::volumes::sh;
 use bramble_tests::{BusyboxImage, Node, e2e, volume_app};
 use std::net::TcpStream;
-use tokio_tungstenite::tungstenite::{self, Message};
+use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message};
 
 const LINES: usize = 10_000;
 /// The end of a stream is lost only in some attempts.
@@ -14,8 +14,12 @@ const ATTEMPTS: usize = 5;
 /// Returns the binary messages of a WebSocket, which must end with a close frame.
 fn receive(node: &Node, path: &str) -> String {
     let stream = node.in_network(|| TcpStream::connect("127.0.0.1:8080")).unwrap();
-    let (mut socket, _) =
-        tungstenite::client(format!("ws://localhost:8080{path}"), stream).unwrap();
+    let mut request =
+        ClientRequestBuilder::new(format!("ws://localhost:8080{path}").parse().unwrap());
+    if let Some(token) = node.api_token() {
+        request = request.with_header("Authorization", format!("Bearer {token}"));
+    }
+    let (mut socket, _) = tungstenite::client(request, stream).unwrap();
     let mut received = Vec::new();
     loop {
         match socket.read().unwrap_or_else(|error| panic!("{path} on {}: {error}", node.name)) {

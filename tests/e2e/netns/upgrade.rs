@@ -65,6 +65,71 @@ fn nodes_of_the_previous_release_are_upgraded_one_by_one_and_containers_stay() {
     assert_consistent(&cluster, clients);
 }
 
+#[e2e(full, slots = 4, seconds = 40)]
+fn clients_are_warned_during_the_upgrade_and_an_administrator_can_log_in_afterwards() {
+    const CREDENTIALS: &str = "ann:long-password";
+    let mut cluster = Cluster::of(hosts(MASTERS, 2), MASTERS);
+    for host in 0..4 {
+        cluster.lab.node_mut(host).set_program(&previous_release());
+    }
+    cluster.start_some(4);
+    let flashed_token = cluster.token();
+    let master = cluster.lab.node(0);
+    let added = master.bramble_with_input(&["user", "create", "ann", "admin"], b"long-password");
+    assert!(added.status.success(), "{added:?}");
+    cluster.write(&[0], "POST", "/v2/apps", &sleep_app("stays", "77052", 4));
+    let before = cluster.wait_for_sleepers("77052", 4);
+    let status = |cluster: &Cluster, from: usize, url: &str, options: &[&str]| {
+        let mut curl = cluster.lab.node(from).inside("curl");
+        curl.args(["-sk", "--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code}"]);
+        let output = curl.args(options).arg(format!("{url}:8080/v2/apps")).output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let old_clients = |cluster: &Cluster, host: usize| {
+        let remote = format!("http://{}", cluster.lab.address(host));
+        [
+            status(cluster, host, "http://127.0.0.1", &[]),
+            status(cluster, 4, &remote, &["-u", CREDENTIALS]),
+        ]
+    };
+    let upgrade = |cluster: &mut Cluster, host: usize| {
+        cluster.lab.node_mut(host).stop(Signal::SIGTERM);
+        cluster.lab.node_mut(host).set_program(&bramble());
+        cluster.lab.node_mut(host).set_env("BRAMBLE_UPDATE_GRACE", "1s");
+        cluster.lab.start([host]);
+        cluster.wait_for("all nodes", || (cluster.connected(host)? == 4).then_some(()));
+    };
+    for host in [3, 0, 1] {
+        upgrade(&mut cluster, host);
+        for host in 0..4 {
+            cluster.wait_for("old clients", || {
+                (old_clients(&cluster, host) == ["200"; 2]).then_some(())
+            });
+        }
+    }
+    cluster.wait_for("an upgraded leader that lists the clients", || {
+        if cluster.leader() == 2 {
+            cluster.lab.node(2).try_api("DELETE", "/v2/leader", None);
+        }
+        old_clients(&cluster, 0);
+        let report = String::from_utf8(cluster.lab.node(0).bramble(&["doctor"]).stdout).unwrap();
+        (report.contains("127.0.0.1") && report.contains(cluster.lab.address(4))).then_some(())
+    });
+
+    upgrade(&mut cluster, 2);
+    for host in 0..4 {
+        cluster
+            .wait_for("refusals", || (old_clients(&cluster, host) == ["401", "403"]).then_some(()));
+        let url = format!("https://{}", cluster.lab.address(host));
+        cluster.wait_for("a login", || {
+            (status(&cluster, 4, &url, &["-u", CREDENTIALS]) == "200").then_some(())
+        });
+    }
+    cluster.lab.node_mut(4).spawn_with(&["--token", &flashed_token]);
+    cluster.wait_healthy();
+    assert_eq!(cluster.sleepers("77052"), before);
+}
+
 /// Returns the contents of a master's Raft snapshots.
 fn snapshots(cluster: &Cluster, host: usize) -> BTreeSet<Vec<u8>> {
     let directory = cluster.lab.node(host).data_dir().join("master/raft/snapshots");

@@ -80,7 +80,7 @@ fn a_cluster_is_restored_from_a_backup() {
         "is not a directory",
     );
     assert!(!nowhere.exists());
-    node.succeeds(&["--url", "http://127.0.0.1:8080", "backup", "create", &path, "--unencrypted"]);
+    node.succeeds(&["backup", "create", &path, "--unencrypted"]);
     let passphrase_path = passphrase_file.display().to_string();
     let stdout = stdout_of(&node.bramble(&[
         "backup",
@@ -279,11 +279,13 @@ fn the_last_of_three_masters_recovers_the_cluster() {
         (status["elected"] == true && retained["app"]["id"] == "/kept").then_some(())
     });
     eventually("rotated keys", || {
-        get_json(&node, 8082, "/v1/bramble/token")
-            .filter(|new| new["token"].is_string() && *new != token)
+        let mut command = node.inside(&bramble().display().to_string());
+        let output = command.arg("--run-dir").arg(root.join("run")).arg("token").output().ok()?;
+        let (ca, _secret) = str::from_utf8(&output.stdout).ok()?.rsplit_once('-')?;
+        (!token["token"].as_str()?.starts_with(ca)).then_some(())
     });
     let secrets = get_json(&node, 8082, "/v1/bramble/secrets").expect("a response");
-    assert_eq!(secrets["secrets"][0]["name"], "password");
+    assert!(secrets.to_string().contains(r#""password""#), "{secrets}");
     let app = json!({"id": "new", "cmd": "true", "cpus": 0.1, "mem": 16, "instances": 0});
     let mut curl = node.inside("curl");
     curl.args(["-sSf", "-H", "Content-Type: application/json", "-d", &app.to_string()]);

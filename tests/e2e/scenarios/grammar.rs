@@ -137,7 +137,7 @@ fn every_listed_identifier_is_accepted() {
         (
             "image ls",
             "IMAGE",
-            &["image inspect @", "image pull @", "run @ sh -c :", "image rm -f @"],
+            &["image inspect @", "image pull @", "run --rm @ sh -c :", "image rm -f @"],
         ),
         (
             "volume ls",

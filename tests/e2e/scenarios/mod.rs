@@ -36,7 +36,7 @@ mod hosts;
 mod images;
 mod images_between;
 mod jobs;
-mod joining;
+pub mod joining;
 mod kv;
 mod large_input;
 mod leaks;

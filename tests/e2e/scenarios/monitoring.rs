@@ -192,7 +192,8 @@ fn commands_show_events_and_resource_usage() {
 
     let bundle = node.root().join("bundle.tar.gz");
     let mut browser = node.inside("curl");
-    browser.args(["-sSf", "http://localhost:8080/ui/support-bundle", "-o"]);
+    browser.arg("--unix-socket").arg(node.socket());
+    browser.args(["-sSf", "http://localhost/ui/support-bundle", "-o"]);
     for mut download in [node.command(&["support-bundle"]), browser] {
         download.arg(&bundle);
         succeed(download);

@@ -1,7 +1,7 @@
 //! Every node serves the API: requests go through an agent, with and without a reachable master.
 
 use crate::scenarios::joining::connect;
-use bramble_tests::{BusyboxImage, JoinedAgent, Node, bramble, e2e, eventually};
+use bramble_tests::{BusyboxImage, Node, e2e, eventually};
 use nix::sys::signal::Signal;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Output, Stdio};
@@ -16,38 +16,30 @@ const HERE: &str = r#"{"id":"here","cmd":"sleep 100000","cpus":0.1,"mem":16}"#;
 struct MasterAndAgent {
     master: Node,
     agent_node: Node,
-    agent: Option<JoinedAgent>,
 }
 
 impl MasterAndAgent {
     fn start() -> MasterAndAgent {
-        let (mut master, remote) = (Node::builder().prepare(), Node::builder().prepare());
-        connect(&master, &remote);
+        let mut master = Node::builder().prepare();
+        let mut agent_node = Node::builder().name("far").role("agent").prepare();
+        connect(&master, &agent_node);
         master.up();
-        let http = ["--http", "0.0.0.0:8080"];
-        let agent = Some(master.add_joined_agent(&remote, "far", "10.99.0.1:7443", &http));
-        MasterAndAgent { master, agent_node: remote, agent }
+        let token = master.succeeds(&["token", "--role", "agent"]);
+        agent_node.spawn_with(&["--join", "10.99.0.1:7443", "--token", token.trim()]);
+        master.until_connected("far", true);
+        eventually("the agent's API", || agent_node.try_api("GET", "/ping", None));
+        MasterAndAgent { master, agent_node }
     }
 
     /// Builds a CLI command that runs on the agent's host.
     fn command(&self, arguments: &[&str]) -> Command {
-        let agent = self.agent.as_ref().expect("it runs");
-        let mut command = self.agent_node.inside(&bramble().display().to_string());
-        command.arg("--run-dir").arg(&agent.run_dir).args(arguments).env_remove("BRAMBLE_URL");
-        command
+        self.agent_node.command(arguments)
     }
 
     fn succeeds(&self, arguments: &[&str]) -> Output {
         let output = self.command(arguments).output().expect("the command runs");
         assert!(output.status.success(), "{arguments:?}: {output:?}");
         output
-    }
-}
-
-impl Drop for MasterAndAgent {
-    fn drop(&mut self) {
-        // Stop the agent before its network is removed.
-        drop(self.agent.take());
     }
 }
 
@@ -82,6 +74,7 @@ fn an_agent_proxies_the_cluster_api() {
     assert_eq!(remote.api("GET", "/ping", None).expect(200).body, "pong");
     let mut curl = remote.inside("curl");
     curl.args(["-sN", "-H", "Accept: text/event-stream", "http://localhost:8080/v2/events"]);
+    curl.args(["--oauth2-bearer", &remote.api_token().expect("a login")]);
     let (mut event_stream, events) = lines(&mut curl);
     wait_for_line(&events, "event_stream_attached");
 

@@ -109,6 +109,14 @@ fn commands_and_jobs_run_and_images_wait() {
     let archive = BusyboxImage::new("app", &["true"]).save(trial.home.path());
     trial.until(&["load", archive.to_str().unwrap()], "cannot run images");
     trial.until(&["token"], "no node can join");
+
+    let password = trial.home.path().join("password");
+    std::fs::write(&password, "ann-password").unwrap();
+    let mut create = trial.client(&["user", "create", "ann", "admin"]);
+    create.stdin(std::fs::File::open(password).unwrap());
+    succeed(create);
+    assert!(!trial.client(&["app", "ls"]).output().unwrap().status.success());
+    assert!(succeed(trial.command(&["app", "ls"])).contains("/web"), "the CLI finds the socket");
 }
 
 #[e2e(seconds = 20)]

@@ -60,12 +60,6 @@ fn a_user_logs_in_from_another_host() {
     node.connect(&format!("{ADDRESS}/24"));
     node.up();
     let url = format!("https://{ADDRESS}:8080");
-    let without_users = run_remotely(&node, &["login", &url, "--user", "joe"], PASSWORD);
-    assert!(
-        !without_users.status.success()
-            && combined_output(&without_users).contains("bramble user create"),
-        "{without_users:?}"
-    );
     let added = node.bramble_with_input(&["user", "create", "joe", "operate"], PASSWORD.as_bytes());
     assert!(added.status.success(), "{added:?}");
 
@@ -103,22 +97,35 @@ fn a_user_logs_in_from_another_host() {
     assert!(added.status.success(), "{added:?}");
     let job = r#"{"name": "report", "command": "true", "schedule": "R//P1D"}"#;
     let mut curl = node.inside("curl");
-    curl.args(["-sS", "-u", "sam:sam-password", "-H", "Content-Type: application/json", "-d", job]);
-    curl.arg(format!("http://{ADDRESS}:8080/v1/scheduler/iso8601"));
+    curl.args([
+        "-sSk",
+        "-u",
+        "sam:sam-password",
+        "-H",
+        "Content-Type: application/json",
+        "-d",
+        job,
+    ]);
+    curl.arg(format!("{url}/v1/scheduler/iso8601"));
     let error = succeed(curl);
     assert!(error.contains("'operate' role on /") && !error.contains("@jobs"), "{error}");
 
     // Users manage their own tokens, which do not outlast the login unless they give the password.
-    let limited = combined_output(&run_remotely(&node, &["user", "token", "joe", "ci"], ""));
+    let limited =
+        combined_output(&run_remotely(&node, &["user", "token", "joe", "ci", "--permanent"], ""));
     assert!(limited.contains("expires with your login"), "{limited}");
     let long_lived =
         run_remotely(&node, &["user", "token", "joe", "cd", "--confirm-password"], PASSWORD);
     assert!(long_lived.status.success() && long_lived.stderr.is_empty(), "{long_lived:?}");
     assert!(run_remotely(&node, &["user", "rm-token", "joe", "ci"], "").status.success());
     let listing = combined_output(&run_remotely(&node, &["user", "ls"], ""));
-    assert!(listing.contains("cd, login-") && !listing.contains("ci ("), "{listing}");
+    assert!(
+        listing.contains("cd (until") && listing.contains("login-") && !listing.contains("ci ("),
+        "{listing}"
+    );
 
-    // Marathon clients use basic authentication over HTTP or HTTPS.
+    // Marathon clients use basic authentication over HTTPS, or with the setting over HTTP.
+    node.succeeds(&["settings", "allow-http-credentials=true"]);
     let ca = node.root().join("ca.pem");
     std::fs::write(&ca, succeed(node.command(&["ca"]))).expect("the file is written");
     let user = format!("joe:{PASSWORD}");

@@ -22,9 +22,12 @@ fn the_reader_of_stored_logs_gains_no_checks() {
 
 #[test]
 fn gates_decide_only_what_the_leader_sends() {
-    // The leader calls these two, but `apply` does not.
-    let for_leader =
-        ["common/core/src/command/app.rs", "common/core/src/model/volumes/exchange.rs"];
+    // The leader calls these, but `apply` does not.
+    let for_leader = [
+        "common/core/src/command/app.rs",
+        "common/core/src/model/volumes/exchange.rs",
+        "common/core/src/services/exposure.rs",
+    ];
     let is_elsewhere = |path: &str| {
         is_product(path) && !path.starts_with("master/") && !for_leader.contains(&path)
     };

@@ -344,7 +344,14 @@ fn commands_with_arguments_are_typed_operations() {
 #[test]
 fn handlers_read_typed_queries() {
     // These serve all operations, or one whose parameters follow etcd's rules or a page's own.
-    let generic = ["audit.rs", "dispatch.rs", "handlers.rs", "native/kv.rs", "web_ui/views.rs"];
+    let generic = [
+        "audit.rs",
+        "authorization/agent.rs",
+        "dispatch.rs",
+        "handlers.rs",
+        "native/kv.rs",
+        "web_ui/views.rs",
+    ];
     let is_handler = |path: &str| {
         path.strip_prefix("master/api/src/").is_some_and(|file| !generic.contains(&file))
     };

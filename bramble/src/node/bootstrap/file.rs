@@ -43,7 +43,7 @@ pub fn read(config: &NodeConfig, role: NodeRole) -> Result<Option<BootstrapFile>
              master`, and start this node with --token"
         );
     }
-    if config.token.as_ref().is_some_and(|token| *token != file.token) {
+    if config.token.as_ref().is_some_and(|token| !token.is_erased() && *token != file.token) {
         bail!(
             "the token does not match bootstrap file {display_path} (cluster \"{}\"). Use only one \
              of them; the token is enough to join an existing cluster",

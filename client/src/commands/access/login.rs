@@ -14,6 +14,7 @@ use bramble_protocol::operations as op;
 use clap::Args;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::{IsTerminal, Read, stdin};
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -79,15 +80,17 @@ pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
         token: String::new(),
         authority: certificate_pem(&ca),
         nodes: KnownNodes::default(),
+        socket: None,
     };
     let client = Client::with_password(login.clone(), &password);
     let response = client
         .send(
             op::CreateOwnToken::new(&token_name),
-            &TokenChange { days: Some(LOGIN_DAYS), current_password: None },
+            &TokenChange { days: Some(LOGIN_DAYS), ..TokenChange::default() },
         )
         .await?;
     login.token = response.parse()?.token;
+    login.socket = socket_of_agent(global, &client).await;
     let previous = Logins::edit(|logins| logins.put(login.clone()))?;
     // The first request with the new token also fetches the cluster's nodes.
     let identity = Client::new(Target::Https(login.into())).call(op::GetCurrentUser::new()).await;
@@ -105,6 +108,22 @@ pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
         ))?;
     }
     Ok(0)
+}
+
+/// Returns the socket of this host's node, if that is an agent of the cluster that `cluster` talks to.
+async fn socket_of_agent(global: &GlobalArgs, cluster: &Client) -> Option<PathBuf> {
+    let Target::Socket(path) = Target::socket(&global.run_dir())? else { return None };
+    let local = Client::new(Target::Socket(path.clone()))
+        .call(op::GetLocalNode::new())
+        .await
+        .ok()?
+        .parse()
+        .ok()?;
+    let agents = cluster.call(op::ListAgents::new()).await.ok()?.parse().ok()?;
+    let masters = cluster.call(op::ListMasters::new()).await.ok()?.parse().ok()?;
+    let is_agent = agents.iter().any(|agent| agent.id == local.id)
+        && masters.iter().all(|master| master.id != local.id);
+    is_agent.then_some(path)
 }
 
 pub async fn logout(global: &GlobalArgs, args: LogoutArgs) -> Result<u8> {

@@ -13,7 +13,7 @@ use bramble_core::model::token_id;
 use bramble_core::model::{GroupId, Role, is_user_name};
 use bramble_core::remedy::Operation;
 use bramble_protocol::native::NewToken;
-use bramble_protocol::native::{PasswordChange, TokenChange, UserUpdate};
+use bramble_protocol::native::{PasswordChange, TOKEN_DAYS_DEFAULT, TokenChange, UserUpdate};
 use bramble_protocol::native::{UserView, Users, WhoAmI};
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
@@ -90,9 +90,12 @@ struct TokenArgs {
     /// Token name, e.g. the program that uses it
     #[arg(value_parser = user_name)]
     name: String,
-    /// Lifetime in days [default: no expiry]
-    #[arg(long)]
-    days: Option<u32>,
+    /// Lifetime in days
+    #[arg(long, default_value_t = TOKEN_DAYS_DEFAULT)]
+    days: u32,
+    /// Keep the token valid until it is revoked
+    #[arg(long, conflicts_with = "days")]
+    permanent: bool,
     /// Prompt for your password, so that the token does not expire with your login session
     #[arg(long)]
     confirm_password: bool,
@@ -303,7 +306,8 @@ fn piped_line() -> Result<String> {
 
 async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<u8> {
     let owner = token_owner(client, &args.user).await?;
-    let mut body = TokenChange { days: args.days, current_password: None };
+    let days = (!args.permanent).then_some(args.days);
+    let mut body = TokenChange { days, permanent: args.permanent, current_password: None };
     if args.confirm_password {
         body.current_password = Some(current_password().await?);
     }
@@ -311,7 +315,7 @@ async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<
         Some(user) => client.send(op::CreateToken::new(user, &args.name), &body).await?,
         None => client.send(op::CreateOwnToken::new(&args.name), &body).await?,
     };
-    let lifetime = args.days.map(|days| u64::from(days) * DAY_MS);
+    let lifetime = days.map(|days| u64::from(days) * DAY_MS);
     if let Ok(NewToken { created_at, expires_at: Some(expires_at), .. }) = response.parse()
         && lifetime
             .is_none_or(|lifetime| expires_sooner(created_at.as_deref(), &expires_at, lifetime))

@@ -8,8 +8,8 @@ use bramble_protocol::native::RotatedKeys;
 use bramble_protocol::operations as op;
 use clap::Subcommand;
 
-pub(super) const TOKEN_ADVICE: &str = "Get the new join token with `bramble token`, and update the \
-    NAME.token file used by `bramble-image flash --cluster NAME`\n";
+pub(super) const TOKEN_ADVICE: &str = "Get a new one with `bramble token`. For `bramble-image flash --cluster NAME`, add \
+    `--ttl never` and update NAME.token and NAME.agent-token\n";
 
 #[derive(Subcommand, Debug)]
 pub enum KeyCommand {
@@ -30,7 +30,7 @@ pub async fn rotate(client: &Client, global: &GlobalArgs, lost: Option<String>) 
 }
 
 fn render(report: &RotatedKeys, is_lost: bool) -> String {
-    let mut text = format!("rotated the CA, the data key and the join token\n{TOKEN_ADVICE}");
+    let mut text = format!("rotated the CA, the data key and the join tokens\n{TOKEN_ADVICE}");
     text.push_str(
         "Create a new backup. A restore of an earlier one brings back the old keys and removed nodes, \
          and all current agents must join again\n",

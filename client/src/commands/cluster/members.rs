@@ -7,8 +7,13 @@ use crate::commands::data::volumes::NodeVolumes;
 use crate::output::print;
 use crate::table::{Table, age};
 use anyhow::{Context, Result, bail};
-use bramble_protocol::native::{AgentTokenRequest, MasterView, RemovedNode};
+use bramble_core::model::TokenRole;
+use bramble_core::units::parse_duration;
+use bramble_protocol::native::{
+    AgentTokenRequest, JoinTokenRequest, MasterView, NEVER_EXPIRES, RemovedNode,
+};
 use bramble_protocol::operations as op;
+use clap::ValueEnum;
 use clap::{Args, Subcommand};
 use std::io::{IsTerminal, Write};
 
@@ -35,16 +40,36 @@ pub struct RemoveArgs {
 }
 
 #[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
 pub struct TokenArgs {
+    /// The kind of node that the token admits. A master's token also admits agents [default: master]
+    #[arg(long)]
+    role: Option<JoinRole>,
+    /// Time until the token expires, or `never` for nodes that are flashed in advance [default: 24h]
+    #[arg(long, value_name = "DURATION", value_parser = ttl)]
+    ttl: Option<String>,
     #[command(subcommand)]
     command: Option<TokenCommand>,
 }
 
+fn ttl(text: &str) -> Result<String, &'static str> {
+    let is_valid = text == NEVER_EXPIRES || parse_duration(text).is_some();
+    is_valid
+        .then(|| text.into())
+        .ok_or("expected a duration with a unit, such as 30m or 7d, or `never`")
+}
+
+#[derive(ValueEnum, Clone, Copy, Debug)]
+enum JoinRole {
+    Master,
+    Agent,
+}
+
 #[derive(Subcommand, Debug)]
 enum TokenCommand {
-    /// Generate a new join token and invalidate the old one, and all unused agent tokens
+    /// Revoke all join tokens, and print a new one
     Rotate,
-    /// Create an agent token, with which one restricted agent can join
+    /// Create a token with which one restricted agent can join
     ///
     /// Such a node runs and serves only what `bramble node set` gives it, and has no access to the API.
     Create {
@@ -128,7 +153,7 @@ fn render_removal(removed: &RemovedNode) -> String {
         1 => text.push_str("; its task will be replaced on another node"),
         more => text.push_str(&format!("; its {more} tasks will be replaced on other nodes")),
     }
-    text.push_str("\nthe join token was rotated. ");
+    text.push_str("\nall join tokens were revoked. ");
     text.push_str(keys::TOKEN_ADVICE);
     if removed.master {
         text.push_str("the node was a master, so the CA and the data key are being rotated\n");
@@ -151,7 +176,18 @@ fn confirm(node: &str) -> Result<bool> {
 
 pub async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<u8> {
     let response = match args.command {
-        None => client.call(op::GetJoinToken::new()).await?,
+        None if args.role.is_none() && args.ttl.is_none() => {
+            client.call(op::GetJoinToken::new()).await?
+        }
+        None => {
+            let role = args.role.map(|role| match role {
+                JoinRole::Master => TokenRole::Master,
+                JoinRole::Agent => TokenRole::Agent,
+            });
+            client
+                .send(op::CreateJoinToken::new(), &JoinTokenRequest { role, ttl: args.ttl })
+                .await?
+        }
         Some(TokenCommand::Create { ttl, address }) => {
             client
                 .send(op::CreateAgentToken::new(), &AgentTokenRequest { ttl: Some(ttl), address })

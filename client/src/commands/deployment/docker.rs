@@ -99,8 +99,9 @@ fn option<'a>(options: &'a [(String, String)], names: &[&str]) -> Option<&'a str
 
 /// Implements `bramble run IMAGE`, which starts a one-off run, or creates an app with `-d`.
 pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<u8> {
+    let variable = |name: &str| std::env::var(name).ok();
     let ParsedRunArgs { options, words: arguments } =
-        match bramble_compose::split_run(&args.arguments) {
+        match bramble_compose::split_run(&args.arguments, &variable, &|path| std::fs::read(path)) {
             Ok(read) => read,
             Err(error) => {
                 note!("bramble: {error:#}");

@@ -15,9 +15,9 @@ use http::StatusCode;
 use serde_json::json;
 
 pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let (mut alerts, agents) = match client.call(op::GetStatus::new()).await {
+    let (mut alerts, notes, agents) = match client.call(op::GetStatus::new()).await {
         Err(ClientError::Refused { status: StatusCode::SERVICE_UNAVAILABLE, message }) => {
-            (vec![Alert::no_quorum(&message).into()], 0)
+            (vec![Alert::no_quorum(&message).into()], Vec::new(), 0)
         }
         response => {
             let mut status = response?.parse()?;
@@ -37,7 +37,7 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
                 );
             }
             // Only the leader knows which nodes are connected.
-            (status.attention, if status.elected { status.agents.len() } else { 0 })
+            (status.attention, status.notes, if status.elected { status.agents.len() } else { 0 })
         }
     };
     if agents == 0 && client.is_local() {
@@ -51,6 +51,7 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
         print_json(&alerts.iter().map(finding).collect())?;
     } else {
         print(&render(&alerts, agents))?;
+        print(&String::from_iter(notes.iter().map(|note| format!("note: {note}\n"))))?;
     }
     Ok(exit_code(&alerts))
 }

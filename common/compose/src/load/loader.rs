@@ -71,7 +71,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Reads a file. One that is missing but not `required` counts as empty.
-    fn bytes(&mut self, path: &str, required: bool) -> Result<Vec<u8>, TranslateError> {
+    pub fn bytes(&mut self, path: &str, required: bool) -> Result<Vec<u8>, TranslateError> {
         self.reads += 1;
         if self.reads > READS_MAX {
             let problem = format!("the project refers to more than {READS_MAX} files");

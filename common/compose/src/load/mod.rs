@@ -213,6 +213,18 @@ pub fn parse_env_file(
     Ok(file.values)
 }
 
+/// Reads a file in the format of `docker run --env-file`.
+pub(crate) fn read_pairs(
+    path: &str,
+    variable: Lookup<'_>,
+    read: ReadFile<'_>,
+) -> Result<BTreeMap<String, String>, TranslateError> {
+    let bytes = Loader::new(Some(read)).bytes(path, true)?;
+    let mut file = env_file::EnvFile::default();
+    file.read_raw(&bytes, variable).map_err(|error| error.within(Some(path)))?;
+    Ok(file.values)
+}
+
 /// Returns the last `name` in the files.
 fn declared_name(
     documents: &[loader::Document],

@@ -189,7 +189,7 @@ fn docker_run_joins_the_networks_that_it_names() {
                  docker run -d --name web --network a --link my_db:sql z\n\
                  docker run -d --name alone z";
     let translation = planned(Input::RunLines(lines), &cluster).unwrap();
-    assert_eq!(networks(&translation), ["a=my_db,sql,y b!=my_db,x,y", "a", "container/bridge"]);
+    assert_eq!(networks(&translation), ["a=my_db,sql,y b!=my_db,x,y", "a", "run.bridge"]);
     noted(&translation, &["network create --internal b", "options are ignored"]);
     for (arguments, want) in [("--network a psql", "a"), ("--network a --name n psql", "a=n")] {
         let words: Vec<String> = arguments.split(' ').map(str::to_string).collect();

@@ -11,6 +11,31 @@ fn one(line: &str) -> (Value, Translation) {
 }
 
 #[test]
+fn arguments_take_values_from_the_users_files_and_variables() {
+    let read = |path: &str| match path {
+        "p.env" => Ok("\u{feff}# c\nA=file\nB=\"quoted\" $X\nUSER\nUNSET\n".into()),
+        "labels" => Ok("tier=db".into()),
+        "bad.env" => Ok("A=1\nno good=2".into()),
+        _ => Err(std::io::ErrorKind::NotFound.into()),
+    };
+    let variable = |name: &str| ["USER", "HOME"].contains(&name).then(|| name.to_lowercase());
+    let split = |line: &str| {
+        crate::split_run(&Vec::from_iter(line.split(' ').map(String::from)), &variable, &read)
+    };
+    let line = "-de A=option --env-file p.env -e HOME --label-file=labels web -- ls -l";
+    let words = split(line).expect("valid").words;
+    let (drafts, _) = crate::run::words(&words, false, &Cluster::default()).expect("valid");
+    let env = json!({"A": "option", "B": "\"quoted\" $X", "HOME": "home", "USER": "user"});
+    assert_eq!(json!(drafts[0].env), env);
+    assert_eq!(drafts[0].labels["tier"], "db");
+    assert_eq!(drafts[0].args, ["ls", "-l"]);
+    for (file, problem) in [("missing.env", "cannot read"), ("bad.env", "line 2")] {
+        let error = split(&format!("--env-file {file} web")).expect_err("invalid").to_string();
+        assert!(error.contains(file) && error.contains(problem), "{error}");
+    }
+}
+
+#[test]
 fn published_lines_become_apps() {
     for (line, want) in [
         ("docker run nginx", app("/nginx", "nginx", json!({}))),
@@ -23,7 +48,10 @@ fn published_lines_become_apps() {
                     published(&[(80, 8081)]),
                     with(
                         parameters(&[("interactive", "true")]),
-                        json!({ "args": ["nginx", "-g", "daemon off;"], "tty": true }),
+                        json!({ "args": ["nginx", "-g", "daemon off;"], "tty": true, "networks": [{
+                            "mode": "container", "name": "run.bridge",
+                            "labels": { "BRAMBLE_ALIASES": "my_web", "BRAMBLE_KEYS": "group" },
+                        }] }),
                     ),
                 ),
             ),
@@ -52,6 +80,7 @@ fn published_lines_become_apps() {
                 "ghcr.io/home-assistant/home-assistant:stable",
                 json!({
                     "networks": [{ "mode": "host" }],
+                    "labels": { "BRAMBLE_ENDPOINT_MODE": null },
                     "portDefinitions": [],
                     "container": {
                         "docker": { "privileged": true },
@@ -203,8 +232,6 @@ fn differences_from_docker_are_noted() {
         ("docker run -d --sysctl vm.max_map_count=1 x", vec!["vm.max_map_count", "sysctl -w"]),
         ("docker run --rm x", vec!["--rm", "not removed"]),
         ("docker run -it x", vec!["--interactive", "exec -t /x"]),
-        ("docker run -d --link pg:db x", vec!["--link pg", "db"]),
-        ("docker run -d postgres", vec!["postgres.marathon.mesos:5432"]),
     ] {
         noted(&one(line).1, &fragments);
     }

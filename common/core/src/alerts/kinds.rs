@@ -134,6 +134,8 @@ alert_kinds! {
     /// A [certificate](../guides/http.md#check-certificates) is missing, invalid or about to
     /// expire, or an ACME order failed.
     Certificate: "certificate", Cluster, Short;
+    /// An [API token](../guides/users.md#api-tokens) expires within 14 days, and has less than a quarter of its lifetime left.
+    TokenExpiring: "token-expiring", Cluster, Short;
     /// The last request to the [webhook](../guides/monitoring.md#webhook) failed. This alert is not sent there.
     WebhookFailed: "webhook-failed", Cluster, Short;
     /// The last request to the [heartbeat URL](../guides/monitoring.md#heartbeat) failed.

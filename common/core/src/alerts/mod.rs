@@ -9,6 +9,7 @@ mod nodes;
 mod routes;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod volumes;
 mod workloads;
 
@@ -158,5 +159,6 @@ pub fn derived_alerts(state: &State, offers: &[Offer], now: Moment) -> Vec<Alert
     alerts.extend(routes::alerts(state, now.cluster_time));
     alerts.extend(backups::alert(state, now.date));
     alerts.extend(backups::awaited_paths(state, offers));
+    alerts.extend(tokens::alerts(state, now));
     alerts
 }

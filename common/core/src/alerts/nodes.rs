@@ -124,8 +124,11 @@ pub fn vitals_alerts(node: &AlertSubject, vitals: &Vitals, occupied_ports: &[u16
 /// Returns the app whose task has this host port on a node, and another that has it as a service port.
 fn rivals<'a>(state: &'a State, node: &'a AgentId, port: u16) -> Option<(&'a AppId, &'a AppId)> {
     let (holder, _) = state.tasks_on(node).find(|(_, task)| task.ports.contains(&port))?;
-    let mut others = state.apps.iter().filter(|(id, _)| **id != holder.app_id);
-    let (owner, _) = others.find(|(_, record)| record.app.service_ports().contains(&port))?;
+    let others = state.apps.iter().filter(|(id, _)| **id != holder.app_id);
+    let users = others.filter(|(_, record)| record.app.service_ports().contains(&port));
+    // The oldest app wins a service port.
+    let (owner, _) =
+        users.min_by_key(|(_, record)| record.versions.first().unwrap_or(&record.app).version)?;
     Some((&holder.app_id, owner))
 }
 

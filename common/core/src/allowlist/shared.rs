@@ -1,7 +1,10 @@
 //! The names and ports that are free for a group unless another group has them.
 
 use super::Review;
-use crate::model::{App, GrantKind as Kind, SecretUse, project_of_image, repository_of};
+use crate::model::{
+    App, GrantKind as Kind, GroupId, SecretUse, default_network, is_default_network,
+    project_of_image, repository_of,
+};
 use crate::services::hosts::hosts;
 
 const UNPRIVILEGED_PORT_MIN: u16 = 1024;
@@ -29,6 +32,13 @@ impl Review<'_> {
         groups.max().is_some_and(|id| self.is_foreign(id.as_str()))
     }
 
+    /// Whether other groups' containers would join this network without having named it.
+    fn is_foreign_default(&self, name: &str) -> bool {
+        let mut groups = GroupId::ancestors(self.path).filter(|group| !self.is_foreign(group));
+        let as_compose = name.replace('_', "-");
+        is_default_network(name) && !groups.any(|group| default_network(group) == as_compose)
+    }
+
     /// Port 0 is chosen by the cluster.
     pub(super) fn port(&mut self, field: &'static str, port: u16) {
         let has_port = |app: &App| {
@@ -46,7 +56,8 @@ impl Review<'_> {
             |app: &App| app.attachments().iter().any(|attachment| attachment.network == name);
         if members.iter().any(|id| self.is_foreign(id.as_str()))
             || self.foreign_apps().any(names_it)
-            || (members.is_empty() && self.has_foreign_prefix(name))
+            || (members.is_empty()
+                && (self.has_foreign_prefix(name) || self.is_foreign_default(name)))
         {
             self.need("networks", Kind::Network.of(name));
         }

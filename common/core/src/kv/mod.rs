@@ -8,7 +8,7 @@ pub use watch::{HISTORY_BYTES_MAX, HISTORY_CHANGES_MAX, KeyFilter};
 pub(crate) use write::apply;
 
 use crate::command::{KeyContent, KeyError, KeyErrorKind, KeyOperation, KeyWrite};
-use crate::model::{App, GroupId, KeySpace, KvStore, SpaceId, Time};
+use crate::model::{App, GroupId, KeySpace, KvStore, NETWORK_LABEL_KEYS, Network, SpaceId, Time};
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -33,7 +33,15 @@ pub fn task_space(app: &App, is_on_networks: bool) -> Option<SpaceId> {
     if !app.policy().has_kv_endpoint() || app.is_host_network() {
         return None;
     }
-    if let Some(first) = app.attachments().into_iter().next().filter(|_| is_on_networks) {
+    let keeps_group_space = matches!(
+        app.networks.first(),
+        Some(Network::Container { labels, .. })
+            if labels.get(NETWORK_LABEL_KEYS).is_some_and(|value| value == "group")
+    );
+    if is_on_networks
+        && !keeps_group_space
+        && let Some(first) = app.attachments().into_iter().next()
+    {
         return Some(SpaceId::Network(first.network));
     }
     let top = GroupId::ancestors(app.id.as_str()).nth(1).filter(|_| !app.id.owner().is_job());

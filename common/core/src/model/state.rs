@@ -1,11 +1,10 @@
 //! The replicated state, which every master holds and snapshots contain.
 
 use super::{
-    Agent, AgentId, AgentSettings, AgentToken, App, AppId, Cluster, DataKey, Deployment,
-    DeploymentId, Drain, Failures, Grant, GroupChangeRecord, GroupId, GroupRecord, ImageName,
-    InstanceId, InstanceTable, JobName, JobRecord, Node, NodeId, NodeTombstone, Restriction,
-    RetainedData, RollbackRecord, Rotations, SecretRecord, TaskExit, TaskFailure, Time, User,
-    VolumeId,
+    Agent, AgentId, AgentSettings, App, AppId, Cluster, DataKey, Deployment, DeploymentId, Drain,
+    Failures, Grant, GroupChangeRecord, GroupId, GroupRecord, ImageName, InstanceId, InstanceTable,
+    IssuedToken, JobName, JobRecord, Node, NodeId, NodeTombstone, Restriction, RetainedData,
+    RollbackRecord, Rotations, SecretRecord, TaskExit, TaskFailure, Time, User, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,8 +26,8 @@ pub struct State {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restricted: BTreeMap<AgentId, Restriction>,
     /// By the SHA-256 of their secrets.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub agent_tokens: BTreeMap<String, AgentToken>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", rename = "agent_tokens")]
+    pub join_tokens: BTreeMap<String, IssuedToken>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub grants: BTreeMap<GroupId, BTreeSet<Grant>>,
     pub nodes: BTreeMap<NodeId, Node>,

@@ -1,6 +1,6 @@
 //! API users, roles and permissions.
 
-use super::{AppId, GrantKind, GroupId, State, Time};
+use super::{AgentId, AppId, AppRecord, GrantKind, GroupId, State, Time};
 use super::{DAY_MS, Moment};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -110,6 +110,26 @@ impl State {
     pub fn token(&self, id: &str) -> Option<&UserToken> {
         let (user, name) = id.split_once('/')?;
         self.users.get(user)?.tokens.get(name)
+    }
+
+    /// Returns whether an administrator can log in. Until then, the setup code and loopback clients have rights.
+    pub fn has_administrator(&self) -> bool {
+        let is_admin = |user: &User| user.permissions.get(&GroupId::root()) == Some(&Role::Admin);
+        self.users.values().any(|user| is_admin(user) && user.password.is_some())
+    }
+
+    /// Returns the state as root on an agent sees it: the nodes, and that agent's tasks with their apps.
+    pub fn filtered_for_agent(&self, id: &AgentId) -> State {
+        let mut own = self.filtered_for(&Permissions::new());
+        for (instance, _) in self.tasks_on(id) {
+            let app_id = &instance.app_id;
+            let record =
+                |all: &BTreeMap<AppId, AppRecord>| Some((app_id.clone(), all.get(app_id)?.clone()));
+            own.apps.extend(record(&self.apps));
+            own.terminating.extend(record(&self.terminating));
+            own.instances.insert(instance.id.clone(), instance.clone());
+        }
+        own.with_masked_variables(&Permissions::new())
     }
 
     /// Like [`State::filtered_for`], but also includes the user's own record.

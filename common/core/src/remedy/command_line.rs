@@ -137,6 +137,8 @@ impl Operation {
             Self::Login { url } => new("login").arg(url),
             Self::SetPassword { user } => new("user passwd").arg(user),
             Self::CreateAgentToken => new("token create"),
+            Self::RotateJoinToken => new("token rotate"),
+            Self::CreateToken { user } => new("user token").arg(user).words("NAME"),
             Self::RemoveToken { user, token, derived } => {
                 new("user rm-token").args([user, token]).flag("--derived", *derived)
             }

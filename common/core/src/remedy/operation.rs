@@ -231,6 +231,10 @@ pub enum Operation {
         user: String,
     },
     CreateAgentToken,
+    RotateJoinToken,
+    CreateToken {
+        user: String,
+    },
     RemoveToken {
         user: String,
         token: String,

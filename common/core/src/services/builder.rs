@@ -1,8 +1,8 @@
 //! Keeps the services and network members up to date by recomputing only the apps that changed.
 
 use super::members::{self, Members};
-use super::ports::{self, Claim, PortOwners, oldest_version};
-use super::{Service, ServicePort, backends, frameworks, networks};
+use super::ports::{Claim, PortOwners, oldest_version};
+use super::{Service, ServicePort, backends, frameworks};
 use crate::model::{AppId, FrameworkId, Ipv4Cidr, NetworkRecord, OwnerId, Scope, State, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,6 +23,8 @@ pub struct TableBuilder {
     rolling: BTreeSet<AppId>,
     /// A deployment may create a network or change one that other apps use.
     networks: (Option<Ipv4Cidr>, BTreeMap<String, NetworkRecord>),
+    /// A new feature level may change how every port is served.
+    level: u32,
 }
 
 /// Sets or removes an entry, and returns whether that changed the map.
@@ -90,6 +92,9 @@ impl TableBuilder {
             self.networks = (state.overlay.range, state.overlay.networks.clone());
             scope = &Scope::All;
         }
+        if std::mem::replace(&mut self.level, state.level) != self.level {
+            scope = &Scope::All;
+        }
         let rolling =
             state.deployments.values().flat_map(|deployment| deployment.rollouts.keys()).cloned();
         let was_rolling = std::mem::replace(&mut self.rolling, rolling.collect());
@@ -107,7 +112,7 @@ impl TableBuilder {
         let mut has_changed = false;
         for id in apps {
             let app = state.apps.get(id).map(|record| &record.app);
-            let mut ports = app.map(|app| ports::ports(app, &networks(state, app)));
+            let mut ports = app.map(|app| super::exposure::served_ports(state, app));
             for route in ports.iter_mut().flatten().filter_map(|port| port.http.as_mut()) {
                 Arc::make_mut(route).since = oldest_version(state, id);
             }

@@ -3,6 +3,7 @@
 
 mod builder;
 mod cluster_network;
+mod conflicts;
 mod dns;
 mod exposure;
 mod forward_auth;
@@ -20,9 +21,12 @@ pub use crate::fingerprint::fingerprint;
 pub use crate::model::Balance;
 pub use builder::TableBuilder;
 pub use cluster_network::{ClusterNetwork, OverlayNode, cluster_network};
+pub use conflicts::new_port_conflict;
 pub use dns::{DnsAnswer, DnsClient, DnsQuery, NAME_SERVER, NetworkTask};
 pub use dns::{DnsRecords, SrvTarget, ZONE, dns_label, label_of, name_of};
-pub use exposure::{closed_host_ports, published_service_ports};
+pub use exposure::{
+    closed_host_ports, has_open_private_port, published_service_ports, unenforced_restriction,
+};
 pub use forward_auth::ForwardAuth;
 pub use http::{AcmeChallenge, HttpRoute, HttpRoutes, HttpUser, RouteEntry};
 pub use members::{Member, MemberGroup, Members, ServiceAddress};
@@ -214,8 +218,7 @@ pub fn ports_of(state: &State, id: &AppId) -> Vec<ServicePort> {
 
 fn all_ports(state: &State) -> BTreeMap<AppId, Vec<ServicePort>> {
     let apps = state.apps.iter();
-    apps.map(|(id, record)| (id.clone(), ports::ports(&record.app, &networks(state, &record.app))))
-        .collect()
+    apps.map(|(id, record)| (id.clone(), exposure::served_ports(state, &record.app))).collect()
 }
 
 fn networks(state: &State, app: &App) -> Vec<String> {

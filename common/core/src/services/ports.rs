@@ -276,6 +276,16 @@ pub(crate) fn restricted_host_ports(app: &App) -> impl Iterator<Item = bool> {
     ports(app, &[]).into_iter().map(|port| port.is_restricted())
 }
 
+/// Returns the labels that may restrict ports without being applied, by the index of the port.
+pub(super) fn unenforced_restrictions(app: &App) -> BTreeMap<usize, &str> {
+    let ports = declared_ports(app).into_iter().enumerate();
+    let label = |(at, port): (usize, DeclaredPort<'_>)| {
+        let name = app.policy().for_port(at, port.labels).unenforced_restriction()?;
+        Some((at, app.labels.get_key_value(name)?.0.as_str()))
+    };
+    ports.filter_map(label).collect()
+}
+
 pub fn routes(app: &App) -> impl Iterator<Item = HttpRoute> {
     let ports = declared_ports(app).into_iter().enumerate();
     ports.filter_map(|(at, port)| HttpRoute::of(app.policy().for_port(at, port.labels)))
@@ -313,18 +323,14 @@ struct PortOwner<'a> {
 /// The rank of an app among those that want a port. The lowest gets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Claim {
-    /// As in Docker, a stopped service gives up its ports.
-    is_stopped: bool,
+    has_released_ports: bool,
     since: Time,
 }
 
 impl Claim {
     pub fn of(state: &State, id: &AppId) -> Option<Claim> {
-        let app = &state.apps.get(id)?.app;
-        let is_stopped = app.instances == 0
-            && app.policy().has_docker_lifecycle()
-            && app.policy().idle_ms().is_none();
-        Some(Claim { is_stopped, since: oldest_version(state, id)? })
+        let has_released_ports = state.apps.get(id)?.app.has_released_ports();
+        Some(Claim { has_released_ports, since: oldest_version(state, id)? })
     }
 }
 
@@ -376,7 +382,7 @@ pub(super) fn oldest_version(state: &State, app: &AppId) -> Option<Time> {
 }
 
 /// Returns, for each transport of a protocol, whether it is UDP.
-fn transports(protocol: Protocol) -> impl Iterator<Item = bool> {
+pub(super) fn transports(protocol: Protocol) -> impl Iterator<Item = bool> {
     let all: &[bool] = match protocol {
         Protocol::Tcp => &[false],
         Protocol::Udp => &[true],

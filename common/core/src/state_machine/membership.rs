@@ -56,7 +56,7 @@ pub(super) fn rotate_token(
     let cluster = state.cluster.as_mut().ok_or(Rejection::NotBootstrapped)?;
     cluster.join_secret_sha256 = digest.to_string();
     cluster.join_token = sealed.map(|sealed| sealed.token.clone());
-    state.agent_tokens.clear();
+    state.join_tokens.clear();
     Ok(vec![Event::TokenRotated])
 }
 

@@ -1,9 +1,9 @@
-//! Restricted agents and their tokens.
+//! Join tokens and restricted agents.
 
 use super::{agents, membership};
 use crate::command::Rejection;
 use crate::event::Event;
-use crate::model::{AGENT_TOKENS_MAX, RestrictionChange, State};
+use crate::model::{JOIN_TOKENS_MAX, RestrictionChange, State};
 
 pub(super) fn change(
     state: &mut State,
@@ -11,10 +11,14 @@ pub(super) fn change(
 ) -> Result<Vec<Event>, Rejection> {
     match change {
         RestrictionChange::CreateToken { sha256, token } => {
-            let all = &mut state.agent_tokens;
-            let oldest =
-                all.iter().min_by_key(|(_, token)| token.expires_at).map(|(key, _)| key.clone());
-            if let Some(oldest) = oldest.filter(|_| all.len() >= AGENT_TOKENS_MAX) {
+            let all = &mut state.join_tokens;
+            let expiring = || {
+                let of_role = all.iter().filter(|(_, other)| other.role == token.role);
+                of_role.filter_map(|(key, other)| Some((other.expires_at?, key)))
+            };
+            if expiring().count() >= JOIN_TOKENS_MAX
+                && let Some(oldest) = expiring().min().map(|(_, key)| key.clone())
+            {
                 all.remove(&oldest);
             }
             all.insert(sha256.clone(), token.clone());
@@ -22,7 +26,7 @@ pub(super) fn change(
         }
         RestrictionChange::Admit { node, token_sha256 } => {
             let token = state
-                .agent_tokens
+                .join_tokens
                 .get_mut(token_sha256)
                 .filter(|token| token.used_by.as_ref().is_none_or(|id| *id == node.id));
             let token = token.ok_or_else(|| Rejection::NotAdmitted(node.id.agent()))?;

@@ -64,7 +64,7 @@ pub(super) fn replace_keys(state: &mut State, keys: &NewKeys) -> Result<Vec<Even
         state.rotations.outdated = members.map(|node| node.id.clone()).collect();
         state.rotations.retired_cas.clone_from(&keys.retired_cas);
     }
-    state.agent_tokens.clear();
+    state.join_tokens.clear();
     state.data_key = Some(data_key);
     Ok(vec![Event::KeysReplaced, Event::TokenRotated])
 }

@@ -25,8 +25,8 @@ pub use requests::{manual_failover, nodes_to_grow, snapshot_holder};
 
 use crate::command::{Command, FoundVolume, VolumeChange, VolumeRejection};
 use crate::model::{
-    AgentId, NodeId, OperationKind, OperationStage, ReplicaReport, ReplicaState, Scope, State,
-    Time, VolumeFault, VolumeFormat, VolumeId, VolumeOperation, VolumeRecord, VolumeReport,
+    AgentId, NodeId, NodeRole, OperationKind, OperationStage, ReplicaReport, ReplicaState, Scope,
+    State, Time, VolumeFault, VolumeFormat, VolumeId, VolumeOperation, VolumeRecord, VolumeReport,
     VolumeReports,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -337,15 +337,27 @@ fn adoption(
     volume: &VolumeRecord,
     reports: &VolumeReports,
 ) -> Option<VolumeChange> {
-    let primaries = reports.iter().filter_map(|(agent_id, volumes)| {
-        let data = volumes.get(id)?.data.filter(|data| data.primary)?;
-        Some(FoundVolume { agent_id: agent_id.clone(), data })
-    });
-    let found = primaries.max_by_key(|found| found.data.epoch)?;
     let is_gone = |owner: &AgentId| {
         !state.nodes.contains_key(&NodeId::new(owner.as_str()))
             || volume.owner_report(reports, id).is_some_and(|report| report.data.is_none())
     };
+    let has_stepped_down = volume
+        .owner_report(reports, id)
+        .is_some_and(|report| report.data.is_some_and(|data| !data.primary));
+    // An agent's word alone does not take a volume from an owner that has the data.
+    let is_credible = |agent_id: &AgentId| {
+        let node = state.nodes.get(&NodeId::new(agent_id.as_str()));
+        node.is_none_or(|node| node.role != NodeRole::Agent)
+            || volume.holders().any(|holder| holder == agent_id)
+            || volume.node.as_ref().is_none_or(is_gone)
+            || has_stepped_down
+    };
+    let credible = reports.iter().filter(|(agent_id, _)| is_credible(agent_id));
+    let primaries = credible.filter_map(|(agent_id, volumes)| {
+        let data = volumes.get(id)?.data.filter(|data| data.primary)?;
+        Some(FoundVolume { agent_id: agent_id.clone(), data })
+    });
+    let found = primaries.max_by_key(|found| found.data.epoch)?;
     // A previous owner still reports primary data until it has applied the new epoch.
     let is_current = found.data.epoch == volume.epoch;
     let is_elsewhere = volume.node.as_ref() != Some(&found.agent_id);

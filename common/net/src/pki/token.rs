@@ -4,6 +4,7 @@
 //! then 32 hex digits of secret and 8 of checksum. Users may type tokens by hand, so each kind of
 //! mistake has its own error message.
 
+use bramble_core::model::TokenRole;
 use rand::TryRng;
 use rand::rngs::SysRng;
 use sha2::{Digest, Sha256};
@@ -13,7 +14,8 @@ use subtle::ConstantTimeEq;
 use thiserror::Error;
 
 const PREFIX: &str = "BRAMBLE-1-";
-const AGENT_PREFIX: &str = "BRAMBLE-A1-";
+const AGENT_PREFIX: &str = "BRAMBLE-W1-";
+const RESTRICTED_PREFIX: &str = "BRAMBLE-A1-";
 const SECRET_BYTES: usize = 16;
 const CHECKSUM_BYTES: usize = 4;
 const CA_SHORT_BYTES: usize = 6;
@@ -46,8 +48,8 @@ pub struct JoinToken {
     pub ca_sha256: [u8; 32],
     /// Any host that knows this secret may join.
     pub secret: [u8; SECRET_BYTES],
-    /// Tells the node to start as a restricted agent. The cluster goes by the secret.
-    pub is_restricted: bool,
+    /// Tells the node how to start. The cluster goes by the secret.
+    pub role: TokenRole,
 }
 
 impl JoinToken {
@@ -58,7 +60,26 @@ impl JoinToken {
     pub fn generate(ca_der: &[u8]) -> Result<JoinToken, TokenError> {
         let mut secret = [0; SECRET_BYTES];
         SysRng.try_fill_bytes(&mut secret).map_err(|_| TokenError::Randomness)?;
-        Ok(JoinToken { ca_sha256: Sha256::digest(ca_der).into(), secret, is_restricted: false })
+        Ok(JoinToken { ca_sha256: Sha256::digest(ca_der).into(), secret, role: TokenRole::Master })
+    }
+
+    /// Derives the token for agents from a cluster's bootstrap token. It does not reveal that token's secret.
+    #[must_use]
+    pub fn for_agents(&self) -> JoinToken {
+        let digest = Sha256::new().chain_update(AGENT_PREFIX).chain_update(self.secret).finalize();
+        let secret = std::array::from_fn(|index| digest[index]);
+        JoinToken { secret, role: TokenRole::Agent, ..*self }
+    }
+
+    /// Returns the marker that replaces a used token in a node's settings. It is a valid token whose secret is
+    /// zero, so that the previous release still starts after a rollback.
+    #[must_use]
+    pub fn erased(&self) -> JoinToken {
+        JoinToken { secret: [0; SECRET_BYTES], ..*self }
+    }
+
+    pub fn is_erased(&self) -> bool {
+        *self == self.erased()
     }
 
     /// Returns whether the token is for this CA certificate (DER). After a CA replacement, earlier
@@ -117,7 +138,11 @@ impl Eq for JoinToken {}
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (ca, secret) = (hex::encode(self.ca_sha256), hex::encode(self.secret));
-        let prefix = if self.is_restricted { AGENT_PREFIX } else { PREFIX };
+        let prefix = match self.role {
+            TokenRole::Master => PREFIX,
+            TokenRole::Agent => AGENT_PREFIX,
+            TokenRole::Restricted => RESTRICTED_PREFIX,
+        };
         write!(f, "{prefix}{ca}-{secret}{}", hex::encode(self.checksum()))
     }
 }
@@ -137,15 +162,16 @@ impl FromStr for JoinToken {
         if !parts.next().is_some_and(|name| name.eq_ignore_ascii_case("BRAMBLE")) {
             return Err(TokenError::Prefix);
         }
-        let is_restricted = match parts.next() {
-            Some("1") => false,
-            Some("A1" | "a1") => true,
+        let role = match parts.next() {
+            Some("1") => TokenRole::Master,
+            Some("W1" | "w1") => TokenRole::Agent,
+            Some("A1" | "a1") => TokenRole::Restricted,
             Some(version) => return Err(TokenError::Version(version.to_string())),
             None => return Err(TokenError::Prefix),
         };
         let ca = digits("CA hash", parts.next().unwrap_or_default(), CA_HEX)?;
         let rest = digits("secret", parts.next().unwrap_or_default(), SECRET_HEX)?;
-        let mut token = JoinToken { ca_sha256: [0; 32], secret: [0; SECRET_BYTES], is_restricted };
+        let mut token = JoinToken { ca_sha256: [0; 32], secret: [0; SECRET_BYTES], role };
         token.ca_sha256.copy_from_slice(&ca);
         token.secret.copy_from_slice(&rest[..SECRET_BYTES]);
         if token.checksum() != rest[SECRET_BYTES..] {
@@ -172,7 +198,7 @@ mod tests {
     use super::*;
 
     fn token() -> JoinToken {
-        JoinToken { ca_sha256: [0xab; 32], secret: [0x5c; SECRET_BYTES], is_restricted: false }
+        JoinToken { ca_sha256: [0xab; 32], secret: [0x5c; SECRET_BYTES], role: TokenRole::Master }
     }
 
     #[test]

@@ -100,8 +100,25 @@ pub struct RotatedKeys {
 
 /// `GET /v1/bramble/token`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct Token {
     pub token: String,
+    /// Absent if the token never expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<String>,
+}
+
+/// The `ttl` of a token for nodes that are flashed in advance.
+pub const NEVER_EXPIRES: &str = "never";
+
+/// Body of `POST /v1/bramble/token`.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct JoinTokenRequest {
+    /// `master`, the default, or `agent`. A master's token also admits agents.
+    pub role: Option<bramble_core::model::TokenRole>,
+    /// A duration, or `never`. The default is `24h`.
+    pub ttl: Option<String>,
 }
 
 /// One item of `GET /v1/bramble/os`: the system image that a node runs.

@@ -47,6 +47,9 @@ pub struct Status {
     /// Active alerts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attention: Vec<AlertView>,
+    /// Conditions that may be intended, such as join tokens that never expire. Only administrators get them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<AlertView>,
 }
 
 /// An alert: a condition that needs an operator's attention.

@@ -97,13 +97,18 @@ pub struct PasswordChange {
     pub current_password: Option<String>,
 }
 
+pub const TOKEN_DAYS_DEFAULT: u32 = 90;
+
 /// Body of `PUT /v1/bramble/users/{user}/tokens/{token}`.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct TokenChange {
-    /// Lifetime in days. If omitted, the token is valid until it is removed.
+    /// Lifetime in days. The default is 90.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub days: Option<u32>,
+    /// Makes the token valid until it is revoked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub permanent: bool,
     /// Allows the new token to outlive the token that authenticated the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub current_password: Option<String>,

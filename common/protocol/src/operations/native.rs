@@ -405,11 +405,13 @@ operations! {
         ) => 200 Text;
     }
     "/v1/bramble/token" () LeaderOnly {
-        /// Get the join token
+        /// Create a token with which masters and agents can join for 24 hours
         GET GetJoinToken: Trusted => 200 Token;
+        /// Create a join token with a role and a lifetime
+        POST CreateJoinToken: Trusted, JoinTokenRequest => 201 Token;
     }
     "/v1/bramble/token/rotate" () Leader {
-        /// Replace the join token
+        /// Revoke all join tokens, and create a new one
         POST RotateJoinToken: Trusted => 200 Token;
     }
     "/v1/bramble/token/agents" () Leader {

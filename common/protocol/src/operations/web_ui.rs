@@ -6,7 +6,7 @@ use super::declare::operations;
 operations! {
     "/ui/assets/{version}/{name+}" (version, name) Leader, Public { GET UiAsset: View Any; }
     "/ui/login" () Leader, Public {
-        GET UiLoginForm: View Any ?(next: Option<String>, created: bool);
+        GET UiLoginForm: View Any ?(next: Option<String>, created: bool, setup: bool);
         POST UiLogIn: Own Any;
     }
     "/ui/first-user" () Leader, Public { POST UiFirstUser: Own Any; }
@@ -18,8 +18,8 @@ operations! {
     "/ui/support-bundle" () Leader { GET UiSupportBundle: Trusted Any; }
     "/ui/part/what-if" () Leader { GET UiWhatIf: ViewAll Any ?(node: Option<String>); }
     "/ui/part/backups" () Leader { GET UiBackups: Trusted Any; }
-    "/ui/part/join" () Leader { GET UiJoin: Trusted Any; }
-    "/ui/vendor-data" () Leader { GET UiVendorData: Trusted Any ?(from: String, checksum: String); }
+    "/ui/part/join" () Leader { GET UiJoin: Trusted Any ?(agent: bool); }
+    "/ui/vendor-data" () Leader { GET UiVendorData: Trusted Any ?(from: String, checksum: String, agent: bool, lasting: bool); }
     "/ui/part/os/{agent+}" (agent) Leader { GET UiOs: ViewAll Any; }
     "/ui/part/os-log/{agent+}" (agent) Leader { GET UiOsLog: Admin Any ?(saved: bool); }
     "/ui/part/usage/apps/{app+}" (app) Leader { GET UiAppUsage: View Any ?(span: Option<String>); }

@@ -72,8 +72,10 @@ settings! {
         MESOS = "mesos", "", Node, Value("ADDR") => addresses -> Vec<SocketAddr>;
         /// Disables [authentication](access.md#api-access), for testing only.
         OPEN_API = "open-api", "false", Node, Switch => switch -> bool;
+        /// Accepts passwords and tokens from other hosts [over plain HTTP](access.md#https), for Marathon clients without HTTPS.
+        ALLOW_HTTP_CREDENTIALS = "allow-http-credentials", "false", Masters, Switch => switch -> bool;
         /// A secret of at least 8 characters, or its yescrypt hash. While this node is the leader and the cluster has
-        /// no users, the secret creates the first user in the web UI.
+        /// no administrator, the secret creates one in the web UI.
         SETUP_CODE = "setup-code", "", Node, Value("SECRET"), secret => text -> String;
         /// The CORS origins that can read responses, as comma-separated `http://HOST:PORT` values or `*`.
         ACCESS_CONTROL_ALLOW_ORIGIN = "access-control-allow-origin", "", Node, Value("ORIGINS") => list -> Vec<String>;

@@ -7,8 +7,8 @@ pub const TEMPLATE: &str = r#"# Node settings. Uncomment the settings you need, 
 # Hostname. Default: bramble- and the last four digits of the MAC address.
 #hostname = "pi-kitchen"
 
-# Join token, as printed by `bramble token` on a node of the cluster. Without a token, the node
-# creates a new cluster.
+# Join token, as printed by `bramble token` on a master. Without a token, the node creates a new
+# cluster. After joining, the node replaces the token's secret with zeros.
 #token = "BRAMBLE-1-..."
 #cluster = "home"
 

@@ -43,6 +43,10 @@ const MOVED_CARD_WARNING: &str = "this card was last used in another machine. If
 const INVALID_TOKEN_WARNING: &str = "bramble was not started: the token in bramble.toml is invalid, and without it this \
      node would create a new cluster. Correct the token and reboot";
 
+const ERASED_TOKEN_WARNING: &str = "The token in bramble.toml was erased after use, and this node no longer belongs to a \
+     cluster. Replace it with a new token from `bramble token` or Add node, or remove the line to create a new \
+     cluster. Then reboot";
+
 impl Node {
     pub(super) fn start(disk: Disk, slot: Slot) -> io::Result<Node> {
         console::open();
@@ -130,6 +134,9 @@ impl Node {
         self.bramble_stage = if self.settings.config.token == Token::Invalid {
             self.warnings.push(INVALID_TOKEN_WARNING.into());
             BrambleStage::InvalidToken
+        } else if bramble::needs_new_token(&self.settings) {
+            self.warnings.push(ERASED_TOKEN_WARNING.into());
+            BrambleStage::NeedsToken
         } else {
             self.services.add(bramble::prepare(&self.settings, logs_to_console()));
             BrambleStage::Supervised

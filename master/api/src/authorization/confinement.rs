@@ -115,6 +115,13 @@ impl Confinement<'_> {
             Command::ChangeVolume(change) => {
                 if let VolumeChange::Create(new) = change {
                     new.seed.iter().try_for_each(|image| self.image(&new.scope, image))?;
+                    if new.from.is_none() {
+                        // Only an app that already names the volume can run code from it.
+                        let mounts =
+                            |app: &&App| app.named_mounts().any(|mount| mount.name == new.name);
+                        let ids = state.apps.keys().chain(state.terminating.keys());
+                        return self.apps(ids.flat_map(|id| self.versions(id)).filter(mounts));
+                    }
                 }
                 volume_scopes(state, change).iter().try_for_each(|scope| self.inputs(scope))
             }

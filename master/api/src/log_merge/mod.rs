@@ -70,6 +70,8 @@ impl LogMerge {
         permit: impl Send + 'static,
     ) -> BoxStream<'static, io::Result<Vec<LogItem>>> {
         let shared = call.shared.clone();
+        // The state must be the live one, but the request may be limited to some agents.
+        let api = Api { streams: call.api().streams.clone(), ..shared.api.clone() };
         let remaining = self
             .query
             .until
@@ -81,7 +83,7 @@ impl LogMerge {
                 () = shared.shutdown.cancelled() => None,
                 () = output.closed() => None,
                 () = tokio::time::sleep(remaining.unwrap_or(Duration::MAX)), if self.query.follow => Some(()),
-                completed = self.run(&shared.api, &output) => completed,
+                completed = self.run(&api, &output) => completed,
             }
         });
         let interruption = stream::once(async move {

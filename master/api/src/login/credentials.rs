@@ -78,6 +78,11 @@ pub(super) fn credential_headers(headers: &HeaderMap) -> HeaderMap {
         .collect()
 }
 
+pub(crate) fn remove_credentials(headers: &mut HeaderMap) {
+    headers.remove(AUTHORIZATION);
+    headers.remove(COOKIE);
+}
+
 /// Returns the web UI's session token, if any.
 pub(crate) fn cookie(headers: &HeaderMap) -> Option<&str> {
     let all = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());

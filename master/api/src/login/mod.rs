@@ -5,35 +5,40 @@
 
 mod credentials;
 mod passwords;
+mod relayed;
 pub(crate) mod revocation;
 pub(crate) mod setup_code;
 mod throttle;
 
-pub(crate) use credentials::{SESSION_COOKIE, cookie, token_hash};
+pub(crate) use credentials::{SESSION_COOKIE, cookie, remove_credentials, token_hash};
 pub(crate) use passwords::{hash, new_token};
+pub(crate) use relayed::authenticate_relayed;
 
-use super::access::{self, Peer};
+use super::access::{self, Channel, Peer};
 use super::call::{Content, Shared};
 use super::endpoint::RouteMatch;
 use super::error::ApiError;
 use super::transport::query::Query;
 use super::transport::reply::Reply;
-use super::{audit, endpoint, relay};
+use super::{audit, endpoint, relay, transition};
 use crate::call::RequestContext;
-use bramble_core::model::{Permissions, State, TaskId, Time, UserToken, token_id};
+use bramble_core::model::{
+    AgentId, GroupId, Permissions, Role, State, TaskId, Time, UserToken, token_id,
+};
 use bramble_master::masters::LeaderRoute;
 use bramble_master::store::Store;
-use bramble_protocol::native::WhoAmI;
+use bramble_protocol::native::{ErrorResponse, WhoAmI};
 use bramble_protocol::operations::{self as op, Operation};
 use bramble_protocol::secret::Secret;
+use bramble_protocol::settings::ALLOW_HTTP_CREDENTIALS;
 pub(crate) use credentials::Credentials;
 use futures_util::future::BoxFuture;
-use http::header::ORIGIN;
+use http::header::{ORIGIN, WWW_AUTHENTICATE};
 use http::{HeaderMap, Method, Uri};
 use http_body_util::BodyExt;
 use passwords::Passwords;
-use std::net::IpAddr;
-use std::sync::Arc;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::{Arc, LazyLock};
 use throttle::LoginThrottle;
 
 /// The endpoint at which masters identify a client.
@@ -42,8 +47,12 @@ const WHOAMI_PATH: &str = op::GetCurrentUser::ENDPOINT.path;
 /// The identity of a client for authorization.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Principal {
-    /// A trusted local client, or any client with `open-api`. Has full access.
+    /// The owner of this node's socket, or any client with `open-api`. Has full access to what this node serves.
     Trusted,
+    /// Root or the node's user at a master's loopback address. Manages apps until an administrator can log in.
+    Loopback,
+    /// An agent, for a client without credentials.
+    Agent(AgentId),
     User(Arc<Login>),
     /// A client with credentials that only a master can verify.
     Unverified,
@@ -72,7 +81,23 @@ impl Principal {
     pub(crate) fn user(&self) -> Option<&Login> {
         match self {
             Principal::User(login) => Some(login),
-            Principal::Trusted | Principal::Unverified | Principal::Guest(_) => None,
+            _ => None,
+        }
+    }
+
+    /// Returns the permissions that bound the client. Others have full access, or rules of their own.
+    pub(crate) fn limits(&self) -> Option<&Login> {
+        static OF_LOOPBACK: LazyLock<Login> = LazyLock::new(|| Login {
+            name: "a client without credentials".into(),
+            permissions: [(GroupId::root(), Role::Operate)].into(),
+        });
+        if *self == Principal::Loopback { Some(&OF_LOOPBACK) } else { self.user() }
+    }
+
+    pub(crate) fn agent(&self) -> Option<&AgentId> {
+        match self {
+            Principal::Agent(id) => Some(id),
+            _ => None,
         }
     }
 }
@@ -89,7 +114,8 @@ pub(crate) async fn authenticate(
 ) -> Result<Principal, ApiError> {
     let credentials = Credentials::of(headers);
     access::check(peer, method, headers, shared.open_api, credentials.is_some())?;
-    let Some(credentials) = credentials else { return Ok(Principal::Trusted) };
+    let implicit = implicit_principal(shared, peer);
+    let Some(credentials) = credentials else { return implicit.ok_or(ApiError::LoginRequired) };
     // Browsers attach the cookie automatically, so require the Origin header to prevent CSRF.
     if access::is_mutating(method, headers)
         && credentials::cookie(headers).is_some()
@@ -97,60 +123,78 @@ pub(crate) async fn authenticate(
     {
         return Err(ApiError::ForeignOrigin { origin: "an unknown site".into() });
     }
-    // Trusted clients had full access before users existed, and keep it whatever credentials they
-    // send.
-    let trusted = shared.open_api || access::check(peer, method, headers, false, false).is_ok();
-    let is_follower = matches!(*shared.api.masters.leader_route().borrow(), LeaderRoute::Remote(_));
-    match (shared.api.is_master(), trusted) {
-        (false, true) => Ok(Principal::Trusted),
-        (false, false) => Ok(Principal::Unverified),
-        (true, false) => match verify(shared, peer, &credentials, !is_follower).await {
-            // A follower may not have applied a new token or password yet.
-            Err(ApiError::InvalidCredentials) => {
-                let request = whoami_request(shared, peer, headers);
-                let response = relay::query_leader(&whoami()?, &request).await;
-                identity(response.ok_or(ApiError::InvalidCredentials)?)
-                    .await
-                    .map_err(|_| ApiError::InvalidCredentials)
-            }
-            verified => verified.map(Principal::User),
-        },
-        // Invalid credentials of a trusted client cost no hashing if the user does not exist, and
+    match implicit {
+        _ if !shared.api.is_master() => Ok(implicit.unwrap_or(Principal::Unverified)),
+        None => verify_current(shared, peer, headers).await,
+        // A client that needs no credentials may send any. They cost no hashing if the user does not exist, and
         // never rate-limit others at its address.
-        (true, true) if !shared.api.store.read(|state| credentials.could_match_user(state)) => {
-            Ok(Principal::Trusted)
+        Some(implicit) if !shared.api.store.read(|state| credentials.could_match_user(state)) => {
+            Ok(implicit)
         }
-        (true, true) => Ok(verify(shared, Peer::Unix, &credentials, false)
-            .await
-            .map_or(Principal::Trusted, Principal::User)),
+        Some(implicit) => {
+            let limited_as = if implicit == Principal::Loopback { peer } else { Peer::Unix };
+            Ok(verify(shared, limited_as, &credentials, false)
+                .await
+                .map_or(implicit, Principal::User))
+        }
     }
 }
 
-/// Authenticates a forwarded request by the user name that the forwarding node sent. Without a
-/// name, that node has verified that the client has full access.
-///
-/// # Errors
-/// The credentials are invalid, or the user no longer exists.
-pub(crate) async fn authenticate_forwarded(
-    shared: &Shared,
+/// Returns the rights that a client of this node has without credentials.
+fn implicit_principal(shared: &Shared, peer: Peer) -> Option<Principal> {
+    match peer {
+        _ if shared.open_api || peer == Peer::Unix => Some(Principal::Trusted),
+        _ if !peer.is_local() => None,
+        _ if !shared.api.is_master() => Some(Principal::Unverified),
+        _ if transition::is_closed(shared) && shared.api.store.read(State::has_administrator) => {
+            None
+        }
+        // Tasks run as the node's user, who has the socket too.
+        _ if shared.is_trial => Some(Principal::Trusted),
+        _ => Some(Principal::Loopback),
+    }
+}
+
+/// Verifies a request's credentials on a master. A follower asks the leader, because it may not have applied a
+/// new token or password yet.
+async fn verify_current(
+    shared: &Arc<Shared>,
     peer: Peer,
-    user: Option<&str>,
     headers: &HeaderMap,
 ) -> Result<Principal, ApiError> {
-    match user {
-        None => Ok(Principal::Trusted),
-        Some(relay::UNCHECKED) => {
-            let credentials = Credentials::of(headers).ok_or(ApiError::InvalidCredentials)?;
-            verify(shared, peer, &credentials, true).await.map(Principal::User)
+    let credentials = Credentials::of(headers).ok_or(ApiError::InvalidCredentials)?;
+    let is_follower = matches!(*shared.api.masters.leader_route().borrow(), LeaderRoute::Remote(_));
+    match verify(shared, peer, &credentials, !is_follower).await {
+        Err(ApiError::InvalidCredentials) => {
+            // A local address would make the leader take the client for a trusted one.
+            let peer =
+                Peer::remote((peer.address().unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 0).into());
+            let response =
+                relay::query_leader(&whoami()?, &whoami_request(shared, peer, headers)).await;
+            let principal = identity(response.ok_or(ApiError::InvalidCredentials)?).await;
+            principal
+                .ok()
+                .filter(|principal| principal.user().is_some())
+                .ok_or(ApiError::InvalidCredentials)
         }
-        Some(name) if name.starts_with(relay::GUEST) => Ok(Principal::Guest(
-            name.strip_prefix(relay::GUEST).filter(|task| !task.is_empty()).map(TaskId::new),
-        )),
-        Some(name) => {
-            let login = shared.api.store.read(|state| login(state, name));
-            login.map(Principal::User).ok_or(ApiError::InvalidCredentials)
-        }
+        verified => verified.map(Principal::User),
     }
+}
+
+/// Returns whether this master takes credentials that have arrived on `channel`.
+pub(crate) fn accepts_credentials(shared: &Shared, channel: Channel) -> bool {
+    channel != Channel::Plain || shared.open_api || shared.api.store.setting(ALLOW_HTTP_CREDENTIALS)
+}
+
+/// Checks the channel of a request that has credentials.
+///
+/// # Errors
+/// They have crossed the network in plain text.
+pub(crate) fn check_channel(shared: &Shared, peer: Peer, channel: Channel) -> Result<(), ApiError> {
+    if accepts_credentials(shared, channel) {
+        return Ok(());
+    }
+    transition::refuse(shared, peer.address(), ApiError::PlainCredentials)
 }
 
 /// Returns whether the request carries a valid token of this user. The forwarding node's claim
@@ -293,11 +337,12 @@ async fn verify(
 /// # Errors
 /// The credentials are invalid, or the client is rate-limited.
 pub(crate) async fn verify_submitted(
-    shared: &Shared,
-    peer: Peer,
+    call: &RequestContext,
     name: &str,
     password: &str,
 ) -> Result<(Arc<Login>, Authentication), ApiError> {
+    let (shared, peer) = (&call.shared, call.peer);
+    check_channel(shared, peer, call.channel)?;
     let password = Secret::new(password.as_bytes().to_vec());
     let credentials = Credentials::Password { name: name.to_string(), password };
     let login = verify(shared, peer, &credentials, true).await?;
@@ -317,6 +362,7 @@ fn login(state: &State, name: &str) -> Option<Arc<Login>> {
 pub(crate) async fn verify_on_master(call: &RequestContext) -> Result<Principal, ApiError> {
     let request = RequestContext {
         forward_target: call.forward_target,
+        channel: call.channel,
         ..whoami_request(&call.shared, call.peer, &call.headers)
     };
     let content = Content { body: axum::body::Body::empty(), upgrade: None };
@@ -345,6 +391,9 @@ fn whoami_request(shared: &Arc<Shared>, peer: Peer, headers: &HeaderMap) -> Requ
         audit: <_>::default(),
         shared: shared.clone(),
         api_override: None,
+        is_partial: false,
+        channel: Channel::Tls,
+        contacted_agent: None,
         peer,
         principal: Principal::Unverified,
         forward_target: None,
@@ -365,10 +414,16 @@ async fn identity(response: Reply) -> Result<Principal, ApiError> {
     if response.status().is_server_error() {
         return Err(unavailable());
     }
-    let success = response.status().is_success();
+    let (status, challenges) =
+        (response.status(), response.headers().contains_key(WWW_AUTHENTICATE));
     let body = response.into_body().collect().await.map_err(|_| unavailable())?.to_bytes();
-    let parsed = serde_json::from_slice(&body).ok().filter(|_| success);
-    let WhoAmI { user, rights: permissions } = parsed.ok_or(ApiError::InvalidCredentials)?;
+    if !status.is_success() {
+        let ErrorResponse { message, .. } =
+            serde_json::from_slice(&body).map_err(|_| unavailable())?;
+        return Err(ApiError::RefusedByMaster { status, message, challenges });
+    }
+    let WhoAmI { user, rights: permissions } =
+        serde_json::from_slice(&body).map_err(|_| unavailable())?;
     Ok(match user {
         Some(name) => Principal::User(Arc::new(Login { name, permissions })),
         None => Principal::Trusted,

@@ -88,7 +88,7 @@ async fn is_granted(call: &RequestContext, login: &Login, credential: &Credentia
             principal.user().is_some_and(|user| covers(&user.permissions, &login.permissions))
         }
         // Nothing can be revoked while no master responds.
-        Err(error) => !matches!(error, ApiError::InvalidCredentials),
+        Err(error) => !matches!(error, ApiError::RefusedByMaster { .. }),
     }
 }
 

@@ -1,5 +1,5 @@
-//! Setup code for creating the first user when nodes boot from OS images and nobody has shell
-//! access. Anyone who can read the code from a node's console or SD card may create that user, and
+//! The setup code, with which a browser creates the first administrator. Anyone who can read the
+//! code from `bramble up`, a node's console or its SD card may do that, and
 //! so may anyone who knows the code that was chosen in the leader's settings.
 
 use super::{Shared, token_hash};
@@ -8,6 +8,7 @@ use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
 use bramble_core::command::Command;
+use bramble_core::model::State;
 use bramble_protocol::FIRST_USER_CODE;
 use bramble_protocol::secret::Secret;
 use rand::RngExt;
@@ -22,11 +23,11 @@ const CODE_LENGTH: usize = 8;
 /// Returns the setup code, generating it on first use.
 ///
 /// # Errors
-/// The cluster already has users, or cannot store the code.
+/// The cluster already has an administrator, or cannot store the code.
 pub(crate) async fn code(call: &RequestContext) -> Result<String, ApiError> {
     let api = call.api();
     let _guard = call.shared.logins.editing.lock().await;
-    if !api.store.read(|state| state.users.is_empty()) {
+    if api.store.read(State::has_administrator) {
         return Err(ApiError::HasUsers);
     }
     if let Some(code) = stored_code(&call.shared)? {
@@ -43,7 +44,7 @@ pub(crate) async fn code(call: &RequestContext) -> Result<String, ApiError> {
     Ok(code)
 }
 
-/// Returns the setup code if one exists and the cluster has no users yet.
+/// Returns the setup code if one exists and the cluster has no administrator yet.
 ///
 /// # Errors
 /// This master cannot decrypt the code.
@@ -51,7 +52,7 @@ pub(crate) fn stored_code(shared: &Shared) -> Result<Option<String>, ApiError> {
     let api = &shared.api;
     let vault = &api.master()?.vault;
     let code = api.store.read(|state| {
-        if state.users.is_empty() { vault.open(state, FIRST_USER_CODE) } else { Ok(None) }
+        if state.has_administrator() { Ok(None) } else { vault.open(state, FIRST_USER_CODE) }
     })?;
     Ok(code.map(|code| String::from_utf8_lossy(code.expose()).into_owned()))
 }

@@ -10,6 +10,7 @@ use crate::limits::EVENTS_KEEPALIVE_INTERVAL;
 use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::Command;
+use bramble_core::model::shows_variables;
 use bramble_master::events::{CallbackUrl, EventFilter, PlanFormat, STREAMS_MAX, Stream};
 use bramble_protocol::operations as op;
 use bramble_protocol::rest::event::{EventBody, EventJson};
@@ -21,6 +22,7 @@ use std::io;
 use tokio_util::sync::CancellationToken;
 
 const EVENT_STREAM: &str = "text/event-stream";
+static KEEPALIVE: Bytes = Bytes::from_static(b"\r\n");
 
 /// `GET /v2/events`.
 ///
@@ -41,7 +43,9 @@ pub(crate) fn stream(call: &RequestContext, op: op::StreamEvents) -> Result<Repl
         .events
         .attach(call.client_ip(), filter, hangup)
         .ok_or(ApiError::TooManyEventStreams { max: STREAMS_MAX })?;
-    let feed = Feed { events, format, stop: call.shared.shutdown.clone() };
+    let is_masked =
+        call.principal.user().is_some_and(|login| !shows_variables(&login.permissions, "/"));
+    let feed = Feed { events, format, is_masked, stop: call.shared.shutdown.clone() };
     let body = Body::from_stream(futures_util::stream::unfold(feed, next));
     Ok(reply::typed(StatusCode::OK, EVENT_STREAM, body))
 }
@@ -55,6 +59,7 @@ fn accepts_event_stream(call: &RequestContext) -> bool {
 struct Feed {
     events: Stream,
     format: PlanFormat,
+    is_masked: bool,
     stop: CancellationToken,
 }
 
@@ -64,11 +69,14 @@ async fn next(mut feed: Feed) -> Option<(Result<Bytes, io::Error>, Feed)> {
         event = tokio::time::timeout(EVENTS_KEEPALIVE_INTERVAL, feed.events.next()) => event,
     };
     match event {
+        Ok(Some(notice)) if feed.is_masked => {
+            Some((Ok(notice.masked_frame(feed.format).unwrap_or_else(|| KEEPALIVE.clone())), feed))
+        }
         Ok(Some(notice)) => Some((Ok(notice.frame(feed.format)), feed)),
         // The reader was too slow. Abort the connection so that the client does not mistake this
         // for a normal end.
         Ok(None) => Some((Err(io::ErrorKind::TimedOut.into()), feed)),
-        Err(_) => Some((Ok(Bytes::from_static(b"\r\n")), feed)),
+        Err(_) => Some((Ok(KEEPALIVE.clone()), feed)),
     }
 }
 

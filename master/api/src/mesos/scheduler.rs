@@ -76,6 +76,7 @@ pub(super) fn denied(call: &RequestContext) -> ApiError {
     match call.peer {
         Peer::UntrustedLocal(_, who) => ApiError::UntrustedLocal { who },
         Peer::Proxied(_, evidence) => ApiError::Proxied { evidence },
+        peer if peer.is_local() => ApiError::LoginRequired,
         peer => {
             ApiError::AccessDenied { peer: peer.address().unwrap_or(Ipv4Addr::LOCALHOST.into()) }
         }
@@ -123,8 +124,7 @@ async fn identify(
     match credentials {
         _ if is_granted => {}
         Some((name, secret)) => {
-            let (login, _) =
-                login::verify_submitted(&call.shared, call.peer, &name, &secret).await?;
+            let (login, _) = login::verify_submitted(&call, &name, &secret).await?;
             let basic = format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{secret}")));
             call.headers.extend(HeaderValue::from_str(&basic).map(|value| (AUTHORIZATION, value)));
             call.principal = Principal::User(login);

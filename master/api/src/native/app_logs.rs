@@ -67,8 +67,10 @@ pub(crate) async fn query(
         FollowEnd::Stop
     };
     let merge = LogMerge { apps, query: parse_query(tasks, op)?, includes_exited: true, end };
-    let lines = body(merge.start(call, stream_permit(&call.shared)?), |item| {
+    let sees_other_nodes = call.principal.agent().is_none();
+    let lines = body(merge.start(call, stream_permit(&call.shared)?), move |item| {
         let record = match item {
+            LogItem::Unreachable(_) if !sees_other_nodes => return <_>::default(),
             LogItem::Unreachable(node) => LogRecord::Unreachable(node.to_string()),
             LogItem::Line(node, LogLine { task, is_stderr, at, text }) => LogRecord::Line {
                 time: (!at.is_zero()).then(|| at.to_timestamp()),

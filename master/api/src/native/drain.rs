@@ -17,7 +17,7 @@ pub(crate) fn one(call: &RequestContext, name: &str) -> Result<DrainView, ApiErr
     let mut response = call.api().store.read(|state| view(state, name))?;
     if let Ok(leader) = call.api().leader()
         && response.since.is_some()
-        && call.api_override.is_none()
+        && !call.is_partial
     {
         response.images =
             bramble_master::image_copies::leaving(&leader, &AgentId::new(&*response.agent_id));

@@ -49,7 +49,7 @@ pub(crate) async fn query(
     let Ok(journal) = call.api().master().map(|master| master.journal.clone()) else {
         return Vec::new();
     };
-    let permissions = call.principal.user().map(|login| login.permissions.clone());
+    let permissions = call.principal.limits().map(|login| login.permissions.clone());
     let permit = QUERIES.acquire().await;
     let reading = tokio::task::spawn_blocking(move || {
         let _permit = permit;

@@ -113,7 +113,8 @@ pub(crate) async fn load(
         tracing::info!(%agent_id, %error, "skipping unavailable agent for image load");
     }
     let names = NameRecorder { shared: call.shared.clone(), by_operator: is_below_admin(call) };
-    start_upload(call, opened, archive, Some(names))
+    // An agent must not decide which image other nodes run under a name.
+    start_upload(call, opened, archive, call.principal.agent().is_none().then_some(names))
 }
 
 struct NameRecorder {

@@ -7,7 +7,7 @@ use crate::endpoint::RouteMatch;
 use crate::error::ApiError;
 use bramble_core::model::AgentId;
 use bramble_master::membership::administration::Administration;
-use bramble_protocol::native::{MasterView, RemovedNode, Token};
+use bramble_protocol::native::{MasterView, RemovedNode};
 use bramble_protocol::operations::{self as op, Operation};
 use http::Method;
 use std::sync::Arc;
@@ -99,10 +99,4 @@ pub(super) async fn stays_silent(call: &RequestContext, id: &AgentId) -> bool {
         tokio::time::sleep(Duration::from_secs(REACHABLE_SECONDS)).await;
     }
     is_silent()
-}
-
-/// `POST token/rotate`. Clients that may not see the token may not replace it either.
-pub(crate) async fn rotate_token(call: &RequestContext) -> Result<Token, ApiError> {
-    let token = with_propose_timeout(administration(call)?.rotate_token()).await??;
-    Ok(Token { token })
 }

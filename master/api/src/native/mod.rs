@@ -15,12 +15,14 @@ pub(crate) mod grants;
 mod history;
 pub(super) mod image_updates;
 mod images;
+pub(crate) mod join_tokens;
 mod key_rotation;
 pub(super) mod kv;
 mod logs;
 mod members;
 mod network_settings;
 pub(super) mod networks;
+mod notes;
 pub(super) mod os;
 mod plan;
 mod planning;
@@ -57,13 +59,13 @@ pub(super) use images::{
 };
 pub(super) use key_rotation::rotate_keys;
 pub(super) use logs::logs;
-pub(super) use members::{masters, own_removal, remove_node, rotate_token, views as master_views};
+pub(super) use members::{masters, own_removal, remove_node, views as master_views};
 pub(super) use plan::plan;
 pub(super) use replacement::replace_node;
 pub(super) use secrets::{
     get_https_ca, list as secrets, put as put_secret, remove as remove_secret,
 };
-pub(super) use status::{own_node, status, token};
+pub(super) use status::{own_node, status};
 pub(super) use terminal::terminal;
 pub(super) use translate::translate;
 pub(super) use usage::{measure, steps_of_app, steps_of_node, usage};

@@ -9,6 +9,7 @@ use bramble_core::command::{Command, Rejection};
 use bramble_core::docker::NETWORK_MODES;
 use bramble_core::model::{
     App, AppId, GrantKind, NetworkOrigin, NetworkRecord, OwnerId, State, Time, check_network_name,
+    role_at,
 };
 use bramble_core::services::{self, Readiness};
 use bramble_master::propose::ProposeError;
@@ -82,7 +83,7 @@ fn find(call: &RequestContext, name: &str) -> Result<NetworkView, ApiError> {
 /// Returns the selected networks that the client may see. A network that only other groups use is
 /// hidden, because its name reveals their projects.
 pub(crate) fn views(call: &RequestContext, is_selected: impl Fn(&str) -> bool) -> Vec<NetworkView> {
-    let is_filtered = call.api_override.is_some();
+    let is_filtered = call.is_partial;
     let in_use = is_filtered.then(|| call.shared.api.store.read(State::network_users));
     call.api().store.read(|state| {
         let users = state.network_users();
@@ -90,13 +91,14 @@ pub(crate) fn views(call: &RequestContext, is_selected: impl Fn(&str) -> bool) -
             let grant = GrantKind::Network.of(name);
             call.principal.user().is_some_and(|user| state.is_granted_to(&user.permissions, &grant))
         };
-        let is_hidden = |name: &str| {
-            !users.contains_key(name)
-                && in_use.as_ref().is_some_and(|all| all.contains_key(name))
-                && !is_granted(name)
+        let is_foreign = |name: &str, record: &NetworkRecord| {
+            let is_of_other_project = matches!(&record.origin, NetworkOrigin::Project(project)
+                if call.principal.user().is_some_and(|user| role_at(&user.permissions, project).is_none()));
+            is_of_other_project || in_use.as_ref().is_some_and(|all| all.contains_key(name))
         };
+        let is_hidden = |name: &str, record| !users.contains_key(name) && is_foreign(name, record) && !is_granted(name);
         let networks = state.overlay.networks.iter();
-        let networks = networks.filter(|(name, _)| is_selected(name) && !is_hidden(name));
+        let networks = networks.filter(|(name, record)| is_selected(name) && !is_hidden(name, record));
         networks
             .map(|(name, record)| view(state, (name, record), users.get(name), is_filtered))
             .collect()

@@ -1,54 +1,20 @@
-//! Creates agent tokens, and sets what a restricted agent gets.
+//! Sets what a restricted agent gets.
 
-use super::{invalid, key_rotation, parse, users};
+use super::{invalid, users};
 use crate::call::RequestContext;
-use crate::change;
 use crate::error::ApiError;
-use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::model::{
-    AgentId, AgentToken, AppPolicy, DAY_MS, GroupId, Label, OverlayTransport, Published,
-    Restriction, RestrictionChange,
+    AgentId, AppPolicy, GroupId, Label, Published, Restriction, RestrictionChange,
 };
-use bramble_core::units::parse_duration;
-use bramble_net::{JoinToken, split_address};
-use bramble_protocol::native::{AgentTokenRequest, RestrictionView, Token};
+use bramble_net::split_address;
+use bramble_protocol::native::RestrictionView;
 
-const TTL_MS_MAX: u64 = 365 * DAY_MS;
 const ITEMS_MAX: usize = 1000;
 const DEFAULT_PORT: u16 = 7443;
 const ADDRESS_BYTES_MAX: usize = 260;
 
-pub(crate) async fn create_token(call: &RequestContext, body: Body) -> Result<Token, ApiError> {
-    let AgentTokenRequest { ttl, address } = parse(call, body).await?;
-    let ttl_ms =
-        ttl.map_or(Some(DAY_MS), |text| u64::try_from(parse_duration(&text)?.as_millis()).ok());
-    let ttl_ms = ttl_ms
-        .filter(|ms| (1000..=TTL_MS_MAX).contains(ms))
-        .ok_or_else(|| invalid("ttl", "must be a duration from 1s to 365d"))?;
-    let address = parse_address(&address.unwrap_or_default())?;
-    key_rotation::settle(call).await;
-    let store = &call.api().store;
-    if store.read(|state| state.settings.network_transport == Some(OverlayTransport::Plain)) {
-        return Err(ApiError::Argument(
-            "a restricted agent needs network-transport=wireguard".into(),
-        ));
-    }
-    let generated =
-        store.read(|state| JoinToken::generate(&state.cluster.as_ref()?.ca_certificate).ok());
-    let secret = JoinToken { is_restricted: true, ..generated.ok_or(ApiError::NoLeader)? };
-    let token = AgentToken { expires_at: store.date().plus_ms(ttl_ms), address, used_by: None };
-    change::commit(
-        call,
-        Command::Restrict(
-            RestrictionChange::CreateToken { sha256: secret.secret_sha256(), token }.into(),
-        ),
-    )
-    .await?;
-    Ok(Token { token: secret.to_string() })
-}
-
-fn parse_address(text: &str) -> Result<Option<String>, ApiError> {
+pub(super) fn parse_address(text: &str) -> Result<Option<String>, ApiError> {
     let address =
         if text.contains(':') { text.to_string() } else { format!("{text}:{DEFAULT_PORT}") };
     let is_plain = text.len() <= ADDRESS_BYTES_MAX

@@ -1,10 +1,10 @@
-//! The status of the cluster, and the join token.
+//! The status of the cluster.
 
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::marathon::tasks::active;
 use bramble_core::model::{NodeId, State};
-use bramble_protocol::native::{AlertView, LocalNode, Status, Token};
+use bramble_protocol::native::{AlertView, LocalNode, Status};
 
 pub(crate) async fn status(call: &RequestContext) -> Result<Status, ApiError> {
     let attention = call.alerts().await.into_iter().map(AlertView::from).collect();
@@ -12,6 +12,7 @@ pub(crate) async fn status(call: &RequestContext) -> Result<Status, ApiError> {
     let elected = shared.is_leader();
     let dismissal = call.api().dismissal();
     let callers = &call.api().master()?.callers;
+    let notes = super::notes::all(call);
     let live = super::agents::LiveAgents::of(call);
     Ok(call.api().store.read(|state| Status {
         cluster: state.cluster.as_ref().map(|cluster| cluster.id.clone()),
@@ -31,6 +32,7 @@ pub(crate) async fn status(call: &RequestContext) -> Result<Status, ApiError> {
         verdict: dismissal.map(|rejection| rejection.message()),
         clones: callers.cloned(|id| name_of(state, id)),
         attention,
+        notes,
     }))
 }
 
@@ -44,12 +46,4 @@ pub(crate) fn own_node(call: &RequestContext) -> Result<LocalNode, ApiError> {
 fn name_of(state: &State, id: &NodeId) -> String {
     let agent = state.agents.get(&id.agent()).map(|agent| agent.name.clone());
     agent.or_else(|| state.nodes.get(id).map(|node| node.name.clone())).unwrap_or_default()
-}
-
-/// Returns the join token. It admits nodes to the cluster, so `--open-api` does not expose it to
-/// other hosts.
-pub(crate) async fn token(call: &RequestContext) -> Result<Token, ApiError> {
-    crate::native::key_rotation::settle(call).await;
-    let token = call.join_token()?;
-    Ok(Token { token })
 }

@@ -3,7 +3,7 @@
 use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
-use crate::login::{self, Authentication, Principal};
+use crate::login::{self, Authentication, Login};
 use crate::transport::body;
 use crate::transport::response::Typed;
 use axum::body::Body;
@@ -13,10 +13,9 @@ use bramble_core::model::DAY_MS;
 use bramble_core::model::{
     GroupId, Permissions, Role, State, Time, User, UserToken, is_login, is_user_name, token_id,
 };
-use bramble_master::node_tls::https_ca;
 use bramble_protocol::native::{
-    FirstUser, NewToken, PasswordChange, TokenChange, TokenView, UserUpdate, UserView, Users,
-    WhoAmI,
+    FirstUser, NewToken, PasswordChange, TOKEN_DAYS_DEFAULT, TokenChange, TokenView, UserUpdate,
+    UserView, Users, WhoAmI,
 };
 use bramble_protocol::secret::Secret;
 use bramble_protocol::timestamp;
@@ -34,12 +33,11 @@ const USER_BODY_HINT: &str =
 const DAYS_MAX: u32 = 3650;
 
 pub(crate) fn whoami(call: &RequestContext) -> Result<WhoAmI, ApiError> {
-    Ok(match &call.principal {
-        Principal::User(login) => {
-            WhoAmI { user: Some(login.name.clone()), rights: login.permissions.clone() }
-        }
-        Principal::Trusted | Principal::Unverified | Principal::Guest(_) => WhoAmI::default(),
-    })
+    let of = |login: &Login| WhoAmI {
+        user: Some(login.name.clone()),
+        rights: login.permissions.clone(),
+    };
+    Ok(call.principal.user().map(of).unwrap_or_default())
 }
 
 pub(crate) fn users(call: &RequestContext) -> Result<Users, ApiError> {
@@ -89,7 +87,6 @@ pub(crate) async fn put_user(
         check_deploy_role(permissions)?;
     }
     commit(call, name, UserChange::Put { password, permissions }).await?;
-    enable_https(call).await;
     let status = if exists { StatusCode::OK } else { StatusCode::CREATED };
     user_response(call, name, status)
 }
@@ -105,7 +102,6 @@ pub(crate) async fn put_administrator(
         (hash_password(password.to_string()).await?, (GroupId::root(), Role::Admin));
     let permissions = Some([permissions].into());
     commit(call, name, UserChange::Put { password: Some(password), permissions }).await?;
-    enable_https(call).await;
     Ok(())
 }
 
@@ -113,14 +109,6 @@ pub(crate) async fn put_administrator(
 pub(crate) async fn first_user_code(call: &RequestContext) -> Result<FirstUser, ApiError> {
     let code = login::setup_code::code(call).await?;
     Ok(FirstUser { code })
-}
-
-/// Creates the HTTPS CA if needed. The API serves HTTPS once the first user exists.
-async fn enable_https(call: &RequestContext) {
-    let Ok(master) = call.api().master() else { return };
-    if let Err(error) = https_ca(&call.api().store, &master.vault).await {
-        tracing::warn!(%error, "failed to create the HTTPS CA");
-    }
 }
 
 pub(crate) async fn remove_user(call: &RequestContext, name: &str) -> Result<(), ApiError> {
@@ -136,11 +124,11 @@ pub(crate) async fn put_token(
 ) -> Result<NewToken, ApiError> {
     let (user, name) = (validate_name(user)?, validate_name(name)?);
     let bytes = body::read(&call.headers, body).await?;
-    let TokenChange { days, current_password } =
+    let TokenChange { days, permanent, current_password } =
         if bytes.is_empty() { TokenChange::default() } else { read(&bytes, r#"{"days": 30}"#)? };
-    if days.is_some_and(|days| !(1..=DAYS_MAX).contains(&days)) {
+    if days.is_some_and(|days| permanent || !(1..=DAYS_MAX).contains(&days)) {
         let text = format!(
-            "days must be between 1 and {DAYS_MAX}. Omit it for a token that never expires"
+            "days must be between 1 and {DAYS_MAX}. For a token that never expires, set permanent instead"
         );
         return Err(ApiError::Argument(text));
     }
@@ -152,6 +140,7 @@ pub(crate) async fn put_token(
         return Err(ApiError::TokenExists { user: user.into(), name: name.into() });
     }
     let created_at = call.api().store.date();
+    let days = (!permanent).then(|| days.unwrap_or(TOKEN_DAYS_DEFAULT));
     let expires_at = days.map(|days| Time(created_at.0 + u64::from(days) * DAY_MS));
     let token = login::new_token();
     let stored =
@@ -220,7 +209,7 @@ async fn authentication_of(
         (None, _) => Ok(Authentication::Password),
         (Some(user), None) => login::authentication(call, user),
         (Some(user), Some(password)) => {
-            match login::verify_submitted(&call.shared, call.peer, &user.name, &password).await {
+            match login::verify_submitted(call, &user.name, &password).await {
                 Ok((_, authentication)) => Ok(authentication),
                 Err(ApiError::InvalidCredentials) => {
                     Err(ApiError::Forbidden("the current password is wrong"))
@@ -285,7 +274,7 @@ async fn commit(call: &RequestContext, name: &str, change: UserChange) -> Result
     {
         return Err(ApiError::Forbidden(
             "this would lock out the last administrator. Add another one first, or run the command \
-             as root on a node",
+             as root on a master",
         ));
     }
     change::commit(call, Command::ChangeUser { name: name.into(), change }).await.map(drop)

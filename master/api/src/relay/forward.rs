@@ -4,7 +4,7 @@
 //! through, and each side notices when the other closes.
 
 use super::content::ReplayableContent;
-use super::head::{self, ForwardTarget, GUEST, NOT_LEADER_HEADER, UNCHECKED};
+use super::head::{self, Claim, ForwardTarget, NOT_LEADER_HEADER};
 use super::splice::splice;
 use super::{Attempt, Forwarded};
 use crate::call::RequestContext;
@@ -61,7 +61,7 @@ pub(super) async fn forward(
     let response = tokio::select! {
         response = response => response,
         // Detecting a dead link takes seconds, and a new leader is usually elected sooner.
-        () = leader_lost(call, node) => return Attempt::Indeterminate,
+        () = leader_lost(call, node), if call.contacted_agent.as_ref() != Some(&node.agent()) => return Attempt::Indeterminate,
     };
     match response {
         Ok(response) if is_not_leader(&response) => Attempt::NotExecuted,
@@ -95,20 +95,26 @@ fn request(
 ) -> Request<Body> {
     let is_upgrade = content.upgrade.is_some();
     let local_address = call.shared.address();
-    let user = match &call.principal {
-        Principal::Trusted => None,
-        Principal::User(login) => Some(login.name.clone()),
-        Principal::Unverified => Some(UNCHECKED.into()),
-        Principal::Guest(task) => {
-            Some(format!("{GUEST}{}", task.as_ref().map_or("", |task| task.as_str())))
-        }
+    let claim = match &call.principal {
+        Principal::Trusted => Claim::Trusted,
+        // The master decides whether an agent's loopback clients still have rights.
+        Principal::Unverified if call.peer.is_local() => Claim::Trusted,
+        Principal::Unverified => Claim::Unverified,
+        Principal::Loopback => Claim::Loopback,
+        Principal::Agent(id) => Claim::Agent(id.clone()),
+        Principal::User(login) => Claim::User(login.name.clone()),
+        Principal::Guest(task) => Claim::Guest(task.clone()),
     };
-    let user = user.as_deref();
     let mut request = Request::new(content.body());
     *request.method_mut() = call.method.clone();
     *request.uri_mut() = call.uri.clone();
-    *request.headers_mut() =
-        head::request(&call.headers, (call.peer, user), forward_target, &local_address, is_upgrade);
+    *request.headers_mut() = head::request(
+        &call.headers,
+        (call.peer, &claim, call.channel),
+        forward_target,
+        &local_address,
+        is_upgrade,
+    );
     request
 }
 

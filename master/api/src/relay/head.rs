@@ -1,7 +1,9 @@
 //! Headers of forwarded requests and responses: which are added or removed, and which clients may
 //! not send.
 
-use crate::access::Peer;
+use crate::access::{Channel, Peer};
+use bramble_core::model::{AgentId, TaskId};
+use bramble_master::masters::RelayingAgent;
 use http::header::{
     CONNECTION, EXPECT, HOST, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE, TRAILER,
     TRANSFER_ENCODING, UPGRADE,
@@ -15,14 +17,20 @@ const PEER_HEADER: HeaderName = HeaderName::from_static("x-bramble-peer");
 const TARGET_NODE_HEADER: HeaderName = HeaderName::from_static("x-bramble-aim");
 /// The requesting user; absent if the client has full access.
 const USER_HEADER: HeaderName = HeaderName::from_static("x-bramble-user");
+/// Limits a client without a user to the rights of [`LOOPBACK`], or of the agent with this ID. The previous release
+/// ignores it.
+const LIMIT_HEADER: HeaderName = HeaderName::from_static("x-bramble-limit");
+const LOOPBACK: &str = "loopback";
+/// Present if the request has crossed a network without TLS.
+const PLAIN_HEADER: HeaderName = HeaderName::from_static("x-bramble-plain");
 /// Targets for a user's request. Versions without user support reject these values instead of
 /// granting full access.
 const LEADER_FOR_USER: &str = "leader-for-user";
 const MASTER_FOR_USER: &str = "master-for-user";
 /// Sent instead of a user name when the forwarding node could not verify the credentials.
-pub(crate) const UNCHECKED: &str = "?";
+const UNCHECKED: &str = "?";
 /// Precedes the task id, if any, that is sent instead of a user name for a client without access.
-pub(crate) const GUEST: &str = "?guest:";
+const GUEST: &str = "?guest:";
 /// Set on a response to signal that this node is not the leader and made no changes.
 pub(crate) const NOT_LEADER_HEADER: HeaderName = HeaderName::from_static("x-bramble-not-leader");
 /// The nodes that forwarded a request or response (Marathon's contract, section 1.1).
@@ -44,17 +52,64 @@ pub(crate) enum ForwardTarget {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
     pub(crate) peer: Peer,
-    /// The user, as reported by the forwarding node.
-    pub(crate) user: Option<String>,
+    /// Meaningless unless the request was forwarded.
+    pub(crate) claim: Claim,
     /// The forwarding target, or `None` if the client contacted this node directly.
     pub(crate) forward_target: Option<ForwardTarget>,
-    /// Whether the client connected to this node over HTTPS.
-    pub(crate) secure: bool,
+    pub(crate) channel: Channel,
+    /// The agent that has forwarded the request, or passed its connection through.
+    pub(crate) agent: Option<RelayingAgent>,
+}
+
+/// What a forwarding node says about its client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Claim {
+    Trusted,
+    Loopback,
+    Agent(AgentId),
+    User(String),
+    Unverified,
+    Guest(Option<TaskId>),
+}
+
+impl Claim {
+    fn parse(user: Option<&str>, limit: Option<&str>) -> Claim {
+        match (user, limit) {
+            (None, None) => Claim::Trusted,
+            (None, Some(LOOPBACK)) => Claim::Loopback,
+            (None, Some(id)) => Claim::Agent(AgentId::new(id)),
+            (Some(UNCHECKED), _) => Claim::Unverified,
+            (Some(name), _) => match name.strip_prefix(GUEST) {
+                Some(task) => Claim::Guest((!task.is_empty()).then(|| TaskId::new(task))),
+                None => Claim::User(name.into()),
+            },
+        }
+    }
+
+    fn header(&self) -> Option<(HeaderName, String)> {
+        Some(match self {
+            Claim::Trusted => return None,
+            Claim::Loopback => (LIMIT_HEADER, LOOPBACK.into()),
+            Claim::Agent(id) => (LIMIT_HEADER, id.to_string()),
+            Claim::User(name) => (USER_HEADER, name.clone()),
+            Claim::Unverified => (USER_HEADER, UNCHECKED.into()),
+            Claim::Guest(task) => {
+                (USER_HEADER, format!("{GUEST}{}", task.as_ref().map_or("", TaskId::as_str)))
+            }
+        })
+    }
 }
 
 /// Removes node-to-node headers from a client's request.
 pub(crate) fn strip_internal_headers(headers: &mut HeaderMap) {
-    for name in [PEER_HEADER, TARGET_NODE_HEADER, USER_HEADER, NOT_LEADER_HEADER] {
+    for name in [
+        PEER_HEADER,
+        TARGET_NODE_HEADER,
+        USER_HEADER,
+        LIMIT_HEADER,
+        PLAIN_HEADER,
+        NOT_LEADER_HEADER,
+    ] {
         headers.remove(name);
     }
 }
@@ -63,25 +118,29 @@ pub(crate) fn strip_internal_headers(headers: &mut HeaderMap) {
 pub(crate) fn origin(headers: &mut HeaderMap) -> Option<Origin> {
     let peer = headers.remove(PEER_HEADER)?;
     let forward_target = headers.remove(TARGET_NODE_HEADER)?;
-    let user = headers.remove(USER_HEADER).map(|user| user.to_str().map(str::to_string));
+    let [user, limit] = [USER_HEADER, LIMIT_HEADER].map(|name| headers.remove(name));
+    let channel = if headers.contains_key(PLAIN_HEADER) { Channel::Plain } else { Channel::Tls };
     strip_internal_headers(headers);
     let peer = match peer.to_str().ok()? {
         "unix" => Peer::Unix,
         address => Peer::Tcp(address.parse().ok()?),
     };
-    let user = user.transpose().ok()?;
+    let [user, limit] =
+        [&user, &limit].map(|value| value.as_ref().map(HeaderValue::to_str).transpose());
+    let (user, limit) = (user.ok()?, limit.ok()?);
     let forward_target = match (forward_target.to_str().ok()?, &user) {
         ("leader", None) | (LEADER_FOR_USER, Some(_)) => ForwardTarget::Leader,
         ("master", None) | (MASTER_FOR_USER, Some(_)) => ForwardTarget::Master,
         _ => return None,
     };
-    Some(Origin { peer, user, forward_target: Some(forward_target), secure: false })
+    let claim = Claim::parse(user, limit);
+    Some(Origin { peer, claim, forward_target: Some(forward_target), channel, agent: None })
 }
 
 /// Builds the headers with which the node at `local_address` (`host:port`) forwards a request.
 pub(crate) fn request(
     original: &HeaderMap,
-    (peer, user): (Peer, Option<&str>),
+    (peer, claim, channel): (Peer, &Claim, Channel),
     forward_target: ForwardTarget,
     local_address: &str,
     is_upgrade: bool,
@@ -97,16 +156,21 @@ pub(crate) fn request(
             SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), address.port()).to_string()
         }
     };
-    let forward_target = match (forward_target, user) {
-        (ForwardTarget::Leader, None) => "leader",
-        (ForwardTarget::Master, None) => "master",
-        (ForwardTarget::Leader, Some(_)) => LEADER_FOR_USER,
-        (ForwardTarget::Master, Some(_)) => MASTER_FOR_USER,
-    };
+    let claim = claim.header();
+    let forward_target =
+        match (forward_target, claim.as_ref().filter(|(name, _)| *name == USER_HEADER)) {
+            (ForwardTarget::Leader, None) => "leader",
+            (ForwardTarget::Master, None) => "master",
+            (ForwardTarget::Leader, Some(_)) => LEADER_FOR_USER,
+            (ForwardTarget::Master, Some(_)) => MASTER_FOR_USER,
+        };
     insert(&mut headers, PEER_HEADER, &peer);
     insert(&mut headers, TARGET_NODE_HEADER, forward_target);
-    if let Some(user) = user {
-        insert(&mut headers, USER_HEADER, user);
+    if let Some((name, value)) = claim {
+        insert(&mut headers, name, &value);
+    }
+    if channel == Channel::Plain {
+        insert(&mut headers, PLAIN_HEADER, "true");
     }
     if !headers.contains_key(HOST) {
         insert(&mut headers, HOST, local_address);
@@ -201,16 +265,20 @@ mod tests {
     #[test]
     fn internal_headers_round_trip() {
         let tcp = Peer::Tcp("[::1]:4000".parse().unwrap());
-        for (peer, forward_target) in
-            [(Peer::Unix, ForwardTarget::Leader), (tcp, ForwardTarget::Master)]
-        {
+        for (peer, claim, channel, forward_target) in [
+            (Peer::Unix, Claim::User("joe".into()), Channel::Tls, ForwardTarget::Leader),
+            (Peer::Unix, Claim::Agent(AgentId::new("0a")), Channel::Tls, ForwardTarget::Leader),
+            (tcp, Claim::Loopback, Channel::Tls, ForwardTarget::Leader),
+            (tcp, Claim::Unverified, Channel::Plain, ForwardTarget::Master),
+            (tcp, Claim::Guest(Some(TaskId::new("t"))), Channel::Plain, ForwardTarget::Master),
+        ] {
             let client = headers(&[("x-bramble-peer", "10.0.0.1:1"), ("x-bramble-aim", "leader")]);
-            let mut sent = request(&client, (peer, Some("joe")), forward_target, "n1:8080", false);
-            let user = Some("joe".to_string());
+            let mut sent =
+                request(&client, (peer, &claim, channel), forward_target, "n1:8080", false);
             let origin = origin(&mut sent).expect("an origin");
             assert_eq!(
-                (origin.peer, origin.user, origin.forward_target),
-                (peer, user, Some(forward_target))
+                (origin.peer, origin.claim, origin.channel, origin.forward_target),
+                (peer, claim, channel, Some(forward_target))
             );
             assert_eq!(sent, headers(&[("host", "n1:8080"), ("x-marathon-via", "1.1 n1:8080")]));
         }
@@ -238,8 +306,13 @@ mod tests {
             ("content-length", "5"),
             ("host", "pi"),
         ];
-        let sent =
-            request(&headers(&rows), (Peer::Unix, None), ForwardTarget::Leader, "n1:1", false);
+        let sent = request(
+            &headers(&rows),
+            (Peer::Unix, &Claim::Trusted, Channel::Local),
+            ForwardTarget::Leader,
+            "n1:1",
+            false,
+        );
         let mut sent = sent;
         origin(&mut sent).unwrap();
         let expected = [("content-length", "5"), ("host", "pi"), ("x-marathon-via", "1.1 n1:1")];
@@ -254,9 +327,20 @@ mod tests {
 
     #[test]
     fn forwarding_loops_are_detected() {
-        let sent =
-            request(&HeaderMap::new(), (Peer::Unix, None), ForwardTarget::Leader, "n1:8080", false);
-        let sent = request(&sent, (Peer::Unix, None), ForwardTarget::Leader, "n2:8080", false);
+        let sent = request(
+            &HeaderMap::new(),
+            (Peer::Unix, &Claim::Trusted, Channel::Local),
+            ForwardTarget::Leader,
+            "n1:8080",
+            false,
+        );
+        let sent = request(
+            &sent,
+            (Peer::Unix, &Claim::Trusted, Channel::Local),
+            ForwardTarget::Leader,
+            "n2:8080",
+            false,
+        );
         assert!(is_loop(&sent, "n1:8080") && is_loop(&sent, "n2:8080"));
         assert!(!is_loop(&sent, "n3:8080") && !is_loop(&HeaderMap::new(), "n1:8080"));
     }

@@ -15,6 +15,7 @@
 mod content;
 mod forward;
 mod head;
+mod passthrough;
 mod probe;
 mod splice;
 mod stale_state;
@@ -22,18 +23,21 @@ mod stale_state;
 pub use probe::is_responsive;
 
 pub(crate) use head::{
-    ForwardTarget, GUEST, NOT_LEADER_HEADER, Origin, UNCHECKED, forwarders, origin,
-    strip_internal_headers,
+    Claim, ForwardTarget, NOT_LEADER_HEADER, Origin, forwarders, origin, strip_internal_headers,
 };
 
+pub(crate) use passthrough::pass_through;
+
+use super::authorization;
 use super::call::{Content, RequestContext};
 use super::dispatch;
 use super::endpoint::RouteMatch;
 use super::error::ApiError;
 use super::limits::{LEADER_RETRY_DELAY, LEADER_TIMEOUT};
+use super::login::{self, Principal};
 use super::transport::accept::{self, JSON, TEXT};
 use super::transport::reply::Reply;
-use bramble_core::model::State;
+use bramble_core::model::{AgentId, NodeId, State};
 use bramble_master::masters::LeaderRoute;
 use bramble_master::propose::ProposeError;
 use bramble_protocol::operations::{self as op, Operation};
@@ -85,6 +89,11 @@ pub(crate) async fn route_request(
     call: &RequestContext,
     content: Content,
 ) -> Result<Reply, ApiError> {
+    if let Some(agent) = &call.contacted_agent
+        && target.resource.served_by == ServedBy::Node
+    {
+        return forward_to_agent(agent, &target, call, content).await;
+    }
     // Every node knows a path's methods, so `OPTIONS` is served locally too.
     if target.resource.served_by == ServedBy::Node || call.method == Method::OPTIONS {
         return dispatch::serve_locally(&target, call, content).await;
@@ -128,6 +137,26 @@ pub(crate) async fn route_request(
             },
             () = tokio::time::sleep_until(retry_at) => {}
         }
+    }
+}
+
+/// Authorizes a request about an agent itself, and sends it there without its credentials.
+async fn forward_to_agent(
+    agent: &AgentId,
+    target: &RouteMatch,
+    call: &RequestContext,
+    content: Content,
+) -> Result<Reply, ApiError> {
+    if let Some(endpoint) = target.endpoint(&call.method) {
+        authorization::check(endpoint, target, call)?;
+    }
+    let mut call = RequestContext { principal: Principal::Trusted, ..call.clone() };
+    login::remove_credentials(&mut call.headers);
+    let mut replayable = ReplayableContent::of(target, &call.headers, content).await?;
+    match forward(&call, &mut replayable, &NodeId::new(agent.as_str()), ForwardTarget::Leader).await
+    {
+        Attempt::Completed(response) => response,
+        Attempt::NotExecuted | Attempt::Indeterminate => Err(ApiError::AgentTimeout),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use bramble_core::model::NodeId;
 use bramble_master::masters::{
-    LeaderRoute, Masters, OpenError, OpenFuture, Relayed, UnavailableReasonFuture,
+    LeaderRoute, Masters, OpenError, OpenFuture, Relayed, RelayingAgent, UnavailableReasonFuture,
 };
 use bramble_master::proof::{ReadError, ReadFuture, ReadGate};
 use parking_lot::Mutex;
@@ -21,6 +21,8 @@ pub(crate) struct FakeMasters {
     nodes: Mutex<BTreeMap<NodeId, Sender<Relayed>>>,
     /// The error that the read gate returns, or `None` to allow reads.
     pub(crate) closed: Mutex<Option<ReadError>>,
+    /// How the masters see this node, unless it is a master.
+    pub(crate) as_agent: Mutex<Option<RelayingAgent>>,
     pub(crate) reads: AtomicUsize,
     pub(crate) opened: AtomicUsize,
 }
@@ -31,6 +33,7 @@ impl FakeMasters {
             leader_route: watch::Sender::new(route),
             nodes: Mutex::default(),
             closed: Mutex::default(),
+            as_agent: Mutex::default(),
             reads: AtomicUsize::new(0),
             opened: AtomicUsize::new(0),
         }
@@ -63,8 +66,7 @@ impl Masters for FakeMasters {
             let no_such_node = || OpenError { node: node.clone(), source: "no such node".into() };
             let sender = sender.ok_or_else(no_such_node)?;
             let (local, remote) = duplex(PIPE_BYTES);
-            let relayed =
-                Relayed { from: NodeId::new("wire"), is_restricted: false, pipe: Box::new(remote) };
+            let relayed = Relayed { agent: self.as_agent.lock().clone(), pipe: Box::new(remote) };
             sender.send(relayed).await.map_err(|_| no_such_node())?;
             Ok(Box::new(local) as _)
         })

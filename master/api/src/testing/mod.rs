@@ -13,12 +13,12 @@ use super::limits::RELAYED_WAITING_MAX;
 use super::{Api, ApiConfig, Listeners, LocalStateSource, bind, serve};
 use crate::artifact_store::Artifacts;
 use crate::log_levels::{LogLevel, LogLevels, LogLevelsError, ROOT_LOGGER};
-use bramble_core::model::{NodeId, State};
+use bramble_core::model::{Cluster, NodeId, State, Time};
 use bramble_master::events::{self, Hub};
 use bramble_master::masters::{LeaderRoute, Relayed};
 use bramble_master::store::Store;
 use bramble_master::vault::Vault;
-use bramble_net::{CloseReason, HttpsCa, NodeKey, web_server_with};
+use bramble_net::{CloseReason, ClusterCa, HttpsCa, NodeKey, web_server_with};
 use client::{Client, TestResponse};
 use fake_masters::FakeMasters;
 use members::MembershipFixture;
@@ -182,7 +182,7 @@ impl Node {
                 Arc::new(move || only_term.clone())
             },
             streams: agents.clone(),
-            tls: Arc::new(move || tls.clone()),
+            tls: Arc::new(move |_| tls.clone()),
             masters: masters.clone(),
             local_state: setup.local_state,
             levels: levels.clone(),
@@ -222,6 +222,22 @@ impl Node {
         self.store.write(|state| (change(state), Vec::new()));
     }
 
+    /// Gives the state a cluster, for which join tokens can be issued.
+    pub(crate) fn bootstrap(&self) {
+        self.edit(|state| {
+            state.cluster = Some(Cluster {
+                id: "test".into(),
+                ca_certificate: ClusterCa::generate("test").unwrap().certificate().to_vec(),
+                join_secret_sha256: String::new(),
+                created_at: Time(0),
+                ca_key: None,
+                join_token: None,
+                previous: Vec::new(),
+                rotation_due: false,
+            });
+        });
+    }
+
     /// Connects a client over TCP.
     pub(crate) async fn tcp(&self) -> Client {
         Client::tcp(self.http).await
@@ -232,11 +248,11 @@ impl Node {
         Client::unix(&self.socket).await
     }
 
-    /// Sends one request over TCP. A non-empty body is sent as JSON.
+    /// Sends one request over the local socket. A non-empty body is sent as JSON.
     pub(crate) async fn request(&self, method: &str, path: &str, body: &str) -> TestResponse {
         let headers: &[(&str, &str)] =
             if body.is_empty() { &[] } else { &[("Content-Type", "application/json")] };
-        self.tcp().await.request(method, path, headers, body.to_string()).await
+        self.unix().await.request(method, path, headers, body.to_string()).await
     }
 
     pub(crate) async fn get(&self, path: &str) -> TestResponse {

@@ -27,6 +27,7 @@ async fn requests_are_recorded_with_their_client_but_without_secrets() {
     .await;
     with(&node, &joe, "DELETE", "/v2/apps/shop/web?force=true", "").await;
     root(&node, "PATCH", "/v1/bramble/settings", &json!({"allow-privileged": "true"})).await;
+    node.bootstrap();
     node.get("/v1/bramble/token?hidden").await;
     let index = node.store.read(|state| state.applied_index);
     with(&node, &joe, "GET", "/v1/bramble/certificates", "").await;

@@ -174,6 +174,20 @@ async fn a_refused_upload_can_be_sent_to_its_end() {
 }
 
 #[tokio::test]
+async fn an_administrators_app_blocks_only_the_creation_of_the_volumes_that_it_names() {
+    let (node, ci) = start(json!({"/shop": "deploy"})).await;
+    let mut mounts = app(external("bramble", "code", "RO"));
+    mounts["container"]["docker"]["parameters"] = json!([{"key": "volume", "value": "/etc:/etc"}]);
+    assert_eq!(root(&node, "PUT", WEB, &mounts).await.status, 201);
+    let create = async |name: &str| {
+        let volume = json!({"name": name, "group": "/shop"}).to_string();
+        with(&node, &ci, "POST", "/v1/bramble/volumes", &volume).await
+    };
+    refused(create("code").await, "needs the grant path:/etc");
+    assert_eq!(create("data").await.status, 201);
+}
+
+#[tokio::test]
 async fn an_administrators_app_in_the_group_can_only_be_stopped_or_replaced() {
     let (node, ci) = start(json!({"/shop": "deploy"})).await;
     let created = root(&node, "PUT", WEB, &app(parameter("volume", "/etc:/v"))).await.json();
@@ -187,7 +201,6 @@ async fn an_administrators_app_in_the_group_can_only_be_stopped_or_replaced() {
         ("PUT", "/v2/apps/shop/sidecar", sidecar),
         ("POST", "/v1/bramble/tasks/shop/web/exec?arg=sh", json!({})),
         ("PUT", "/v1/bramble/secrets/shop/key", json!({"value": "x"})),
-        ("POST", "/v1/bramble/volumes", json!({"name": "data", "group": "/shop"})),
         ("POST", "/v1/bramble/projects/shop/images?name=files.bramble.invalid/shop:1", json!({})),
         ("GET", "/v1/bramble/projects/shop/source", json!({})),
     ] {

@@ -4,6 +4,7 @@
 mod alerts;
 mod apps;
 mod audit;
+mod closed;
 mod deploy_role;
 mod docker;
 mod drain;

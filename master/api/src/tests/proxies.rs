@@ -7,6 +7,7 @@ use bramble_master::masters::LeaderRoute;
 use serde_json::json;
 
 const FORWARDED_FOR: (&str, &str) = ("X-Forwarded-For", "192.0.2.7");
+const APPS: &str = "/v2/apps";
 const JOIN_TOKEN: &str = "/v1/bramble/token";
 
 /// Adds a user who can only view, and returns an `Authorization` header for that user.
@@ -32,17 +33,17 @@ async fn proxied_requests_must_authenticate() {
         (("Host", "pi-1:9080"), "Host header"),
         (("Host", "bramble.lan:9080"), "Host header"),
     ] {
-        assert_eq!(tcp.request("GET", JOIN_TOKEN, &[], "").await.status, 200);
-        let response = tcp.request("GET", JOIN_TOKEN, &[header], "").await;
+        assert_eq!(tcp.request("GET", APPS, &[], "").await.status, 200);
+        let response = tcp.request("GET", APPS, &[header], "").await;
         assert_eq!(response.status, 401, "{header:?}: {response:?}");
         assert!(response.text.contains(reason), "{response:?}");
         assert!(response.text.contains("bramble user create"), "{response:?}");
         assert!(response.header("www-authenticate").starts_with("Basic"), "{response:?}");
-        let response = unix.request("GET", JOIN_TOKEN, &[header], "").await;
+        let response = unix.request("GET", APPS, &[header], "").await;
         assert_eq!(response.status, if header.0 == "Host" { 200 } else { 401 }, "{header:?}");
     }
     for host in ["localhost:8080", "127.0.0.1:8080", "[::1]:8080"] {
-        assert_eq!(tcp.request("GET", JOIN_TOKEN, &[("Host", host)], "").await.status, 200);
+        assert_eq!(tcp.request("GET", APPS, &[("Host", host)], "").await.status, 200);
     }
 }
 
@@ -88,14 +89,15 @@ async fn open_api_withholds_the_join_token_from_proxied_requests_on_every_node()
     let leader = Node::set_up(Setup { open_api: true, ..Setup::default() }).await;
     let follower = Setup { open_api: true, follows: true, name: Some("other"), ..Setup::default() };
     let follower = Node::set_up(follower).await;
+    leader.bootstrap();
     follower.masters.join("leader", &leader.relay);
     follower.masters.set(LeaderRoute::Remote(NodeId::new("leader")));
     for node in [&leader, &follower] {
         for mut client in [node.tcp().await, node.unix().await] {
             assert_eq!(client.request("GET", "/v2/apps", &[FORWARDED_FOR], "").await.status, 200);
             assert_eq!(client.request("GET", JOIN_TOKEN, &[FORWARDED_FOR], "").await.status, 403);
-            assert_eq!(client.request("GET", JOIN_TOKEN, &[], "").await.status, 200);
         }
+        assert_eq!(node.get(JOIN_TOKEN).await.status, 200);
     }
 }
 

@@ -168,7 +168,9 @@ async fn a_token_cannot_be_exchanged_for_a_longer_one_or_a_password() {
         tokens.len() == 4 && tokens.iter().all(|token| token["expiresAt"] == *expires_at),
         "{all}"
     );
-    let permanent = put("whoami/tokens/z", json!({"currentPassword": "first-password"})).await;
+    let permanent =
+        put("whoami/tokens/z", json!({"currentPassword": "first-password", "permanent": true}))
+            .await;
     assert!(permanent.status == 201 && permanent.json()["expiresAt"].is_null(), "{permanent:?}");
     let change = json!({"password": "other-password", "currentPassword": "first-password"});
     assert_eq!(put("whoami", change).await.status, 204);
@@ -210,6 +212,9 @@ async fn the_last_administrator_and_the_ca_are_protected() {
     let response = with(&node, &admin, "PUT", "/v1/bramble/users/joe", duplicate).await;
     assert!(response.text.contains("already exists"), "{response:?}");
 
+    bramble_master::node_tls::https_ca(&node.store, &node.api.master().unwrap().vault)
+        .await
+        .unwrap();
     let ca = "/v1/bramble/secrets/https-authority";
     let mounts = json!({"id": "/b", "cmd": "true", "secrets": {"s": {"source": "/https-authority"}},
         "env": {"KEY": {"secret": "s"}}});

@@ -309,7 +309,7 @@ async fn os_images_are_listed_staged_and_tried() {
     assert_eq!((&all[0]["host"], &all[0]["slots"]["board"]), (&json!("node1"), &json!("x86")));
     let node_os = node.get("/v1/bramble/agents/node1/os").await.json();
     assert_eq!(node_os["slots"]["slot"], "a");
-    let mut client = node.tcp().await;
+    let mut client = node.unix().await;
     let lines = load(&mut client, "/v1/bramble/agents/node1/os", archive(b"tar", 16)).await;
     assert!(matches!(lines.last(), Some(LoadLine::Done(_))), "{lines:?}");
     let response = node.request("POST", "/v1/bramble/agents/node1/os/try?alone=true", "").await;

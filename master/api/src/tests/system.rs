@@ -79,7 +79,7 @@ async fn info_leader_and_metrics() {
 }
 
 #[tokio::test]
-async fn status_agents_and_token() {
+async fn status_and_agents() {
     let node = Node::start_with(Agents::one().await).await;
     node.edit(|all| {
         state::add_agent(all);
@@ -103,10 +103,6 @@ async fn status_agents_and_token() {
     assert_eq!(agent["used"], json!({ "cpus": 1.0, "mem": 128.0, "disk": 0.0, "gpus": 0 }));
     assert_eq!(agent["total"]["mem"], 1024.0);
     assert_eq!(agent["ports"], json!([[31000, 32000]]));
-    for mut client in [node.tcp().await, node.unix().await] {
-        let token = client.request("GET", "/v1/bramble/token", &[], "").await;
-        assert_eq!(token.text, r#"{"token":"BRAMBLE-1-aa-bb"}"#);
-    }
 }
 
 #[tokio::test]
@@ -115,9 +111,8 @@ async fn unencrypted_backups_are_only_served_on_the_local_socket() {
     let response = node.unix().await.request("GET", "/v1/bramble/backup", &[], "").await;
     assert_eq!((response.status, response.text.as_str()), (200, "everything"));
     assert_eq!(response.header("content-type"), "application/octet-stream");
-    let response = node.get("/v1/bramble/backup").await;
+    let response = node.tcp().await.request("GET", "/v1/bramble/backup", &[], "").await;
     assert_eq!(response.status, 403);
-    assert!(response.text.contains("Log in as an administrator"), "{}", response.text);
     let short = r#"{"passphrase": "short"}"#;
     assert_eq!(
         node.unix().await.request("POST", "/v1/bramble/backups/state", &[], short).await.status,

@@ -370,25 +370,6 @@ async fn a_chosen_setup_code_or_its_hash_creates_the_first_user() {
 const BROWSER: [(&str, &str); 2] = [("Host", "pi-1.local:8080"), ("Accept", "text/html")];
 
 #[tokio::test]
-async fn creating_the_first_user_over_http_ends_with_a_confirmation_and_a_link_to_https() {
-    let node = Node::set_up(Setup { https: true, ..Setup::default() }).await;
-    let code = root(&node, "POST", "/v1/bramble/first-user", &json!({})).await.json();
-    let form = format!("code={}&user=ann&password=ann-password", code["code"].as_str().unwrap());
-    let mut client = node.tcp().await;
-    let created = client.request("POST", "/ui/first-user", &BROWSER, form.clone()).await;
-    assert_eq!(created.status, 303, "{created:?}");
-    let page = client.request("GET", created.header("location"), &BROWSER, "").await;
-    assert_eq!(page.status, 200, "the security policy blocks a form's redirect to HTTPS: {page:?}");
-    for text in ["The user was created", "certificate", "href=\"https://pi-1.local:8080/ui/login"] {
-        assert!(page.text.contains(text), "{text}: {page:?}");
-    }
-    assert!(!page.text.contains("name=\"password\""), "{page:?}");
-    let repeated = client.request("POST", "/ui/first-user", &BROWSER, form).await;
-    assert!(repeated.text.contains("has already been created"), "{repeated:?}");
-    assert!(!repeated.text.contains("No users yet"), "{repeated:?}");
-}
-
-#[tokio::test]
 async fn forms_on_http_pages_lead_to_a_link_instead_of_a_redirect_to_https() {
     let node = Node::set_up(Setup { https: true, ..Setup::default() }).await;
     let user = json!({"password": "ann-password", "rights": {"/": "view"}});

@@ -4,15 +4,14 @@
 //! the node starts. Access control is left entirely to `access`.
 
 use super::idle::IdleTimer;
-use crate::access::{self, Peer};
-use crate::authorization::RestrictedAgent;
+use crate::access::{self, Channel, Peer};
 use crate::call::Hangup;
 use crate::limits::{CONNECTIONS_MAX, DOCKER_CONNECTIONS_MAX, HEADER_TIMEOUT, SHUTDOWN_TIMEOUT};
 use crate::local_access::{ConnectionTask, LocalAccess, LocalClient};
-use crate::relay::{self, Origin};
-use crate::{ApiConfig, ServeError, TlsSource};
+use crate::relay::{self, Claim, Origin};
+use crate::{Api, ApiConfig, ServeError};
 use axum::Router;
-use bramble_master::masters::Relayed;
+use bramble_master::masters::{BoxPipe, Pipe, Relayed, RelayingAgent};
 use bramble_net::keep_alive;
 use futures_util::TryFutureExt;
 use http::HeaderMap;
@@ -22,7 +21,6 @@ use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use socket2::{Domain, Socket, Type};
 use std::fs;
-use std::future::{Future, ready};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -30,7 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
@@ -192,7 +190,7 @@ fn bind_private(path: &Path) -> io::Result<UnixListener> {
 pub(crate) async fn run(
     listeners: Listeners,
     relayed: mpsc::Receiver<Relayed>,
-    (router, tls): (Router, TlsSource),
+    (router, api): (Router, Api),
     shutdown: CancellationToken,
 ) -> Result<(), ServeError> {
     let Listeners {
@@ -209,7 +207,7 @@ pub(crate) async fn run(
     let tracker = TaskTracker::new();
     let server = Server {
         router,
-        tls,
+        api,
         open_to_external,
         local_access,
         shutdown: shutdown.clone(),
@@ -219,7 +217,7 @@ pub(crate) async fn run(
     let accept_tcp = additional.into_iter().chain([tcp]).map(|tcp| server.accept_tcp(tcp));
     tokio::join!(
         futures_util::future::join_all(accept_tcp),
-        server.accept_unix(unix, Source::Client(Peer::Unix), CONNECTIONS_MAX),
+        server.accept_unix(unix, Source::SOCKET, CONNECTIONS_MAX),
         server.accept_unix(docker, Source::Docker, DOCKER_CONNECTIONS_MAX),
         server.accept_task_sockets(task_sockets.1),
         server.accept_relayed(relayed)
@@ -234,32 +232,43 @@ pub(crate) async fn run(
 }
 
 /// The other end of a connection.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 enum Source {
-    Client(Peer),
-    /// An HTTPS client.
-    Secure(Peer),
-    /// A node of the cluster, which identifies the original client of each request.
-    Node,
+    Client(Peer, Channel),
+    /// An HTTPS client of this agent.
+    PassedThrough(RelayingAgent),
+    /// A master, or else this agent, which describes the original client of each request.
+    Node(Option<RelayingAgent>),
     /// A client of a Docker socket, who may read all of the Docker API and nothing else.
     Docker,
 }
 
 impl Source {
-    fn origin(self, headers: &mut HeaderMap) -> Option<Origin> {
+    const SOCKET: Source = Source::Client(Peer::Unix, Channel::Local);
+
+    fn origin(&self, headers: &mut HeaderMap) -> Option<Origin> {
         match self {
-            Source::Client(peer) | Source::Secure(peer) => {
+            Source::Client(peer, channel) => {
                 relay::strip_internal_headers(headers);
-                let secure = matches!(self, Source::Secure(_));
-                Some(Origin {
-                    peer: peer.for_request(headers),
-                    user: None,
-                    forward_target: None,
-                    secure,
-                })
+                let (peer, claim) = (peer.for_request(headers), Claim::Unverified);
+                Some(Origin { peer, claim, forward_target: None, channel: *channel, agent: None })
             }
-            Source::Node => relay::origin(headers),
-            Source::Docker => Source::Client(Peer::Unix).origin(headers),
+            Source::PassedThrough(agent) => {
+                let origin =
+                    Source::Client(Peer::remote(agent.address), Channel::Tls).origin(headers)?;
+                Some(Origin { agent: Some(agent.clone()), ..origin })
+            }
+            Source::Node(agent) => Some(Origin { agent: agent.clone(), ..relay::origin(headers)? }),
+            Source::Docker => Source::SOCKET.origin(headers),
+        }
+    }
+
+    /// Returns the source for a connection that begins with a TLS handshake, if it may have one.
+    fn over_tls(self) -> Option<Source> {
+        match self {
+            Source::Client(peer, _) => Some(Source::Client(peer, Channel::Tls)),
+            Source::Node(Some(agent)) if !agent.is_restricted => Some(Source::PassedThrough(agent)),
+            _ => None,
         }
     }
 }
@@ -267,7 +276,7 @@ impl Source {
 #[derive(Clone)]
 struct Server {
     router: Router,
-    tls: TlsSource,
+    api: Api,
     open_to_external: bool,
     local_access: LocalAccess,
     shutdown: CancellationToken,
@@ -294,11 +303,13 @@ impl Server {
                     to.set_ip(to.ip().to_canonical());
                     let local_access = self.local_access.clone();
                     let source = async move {
-                        match (external, from.ip().is_loopback()) {
+                        let peer = match (external, from.ip().is_loopback()) {
                             (true, _) => Peer::External(from),
                             (false, true) => identify_local_peer(local_access, from, to).await,
                             (false, false) => Peer::Tcp(from),
-                        }
+                        };
+                        let is_local = from.ip().is_loopback() || from.ip() == to.ip();
+                        Source::Client(peer, if is_local { Channel::Local } else { Channel::Plain })
                     };
                     self.spawn_http_or_https(stream, source, permit);
                 }
@@ -336,7 +347,18 @@ impl Server {
                 accepted = listener.accept() => accepted,
             };
             match accepted {
-                Ok((stream, _)) => self.spawn(stream, ready(source), permit),
+                Ok((stream, _)) => {
+                    let serving = serve_http(
+                        self.router.clone(),
+                        stream,
+                        source.clone(),
+                        self.shutdown.clone(),
+                    );
+                    self.tracker.spawn(async move {
+                        let _permit = permit;
+                        serving.await;
+                    });
+                }
                 Err(error) => self.pause(&error).await,
             }
         }
@@ -349,14 +371,8 @@ impl Server {
                 () = self.shutdown.cancelled() => return,
                 accepted = relayed.recv() => accepted,
             };
-            let Some(Relayed { pipe, from, is_restricted }) = accepted else { return };
-            if is_restricted {
-                let router =
-                    self.router.clone().layer(axum::Extension(RestrictedAgent(from.agent())));
-                Self { router, ..self.clone() }.spawn(pipe, ready(Source::Node), permit);
-            } else {
-                self.spawn(pipe, ready(Source::Node), permit);
-            }
+            let Some(Relayed { pipe, agent }) = accepted else { return };
+            self.spawn_http_or_https(pipe, std::future::ready(Source::Node(agent)), permit);
         }
     }
 
@@ -374,54 +390,50 @@ impl Server {
     }
 
     /// Serves a connection as HTTPS or plain HTTP, depending on its first byte.
-    fn spawn_http_or_https<F>(&self, stream: TcpStream, source: F, permit: OwnedSemaphorePermit)
-    where
-        F: Future<Output = Peer> + Send + 'static,
-    {
-        let (router, tls, shutdown) =
-            (self.router.clone(), self.tls.clone(), self.shutdown.clone());
+    fn spawn_http_or_https(
+        &self,
+        stream: impl Pipe,
+        source: impl Future<Output = Source> + Send + 'static,
+        permit: OwnedSemaphorePermit,
+    ) {
+        let Server { router, api, shutdown, .. } = self.clone();
         self.tracker.spawn(async move {
             let _permit = permit;
-            let mut first = [0; 1];
-            let peek_first_byte = timeout(HEADER_TIMEOUT, stream.peek(&mut first));
-            let has_data = tokio::select! {
-                has_data = peek_first_byte => matches!(has_data, Ok(Ok(1))),
-                () = shutdown.cancelled() => false,
-            };
-            if !has_data {
-                return;
-            }
-            if first[0] != TLS_HANDSHAKE {
-                let source = Source::Client(source.await);
+            // Later reads bypass a buffer of this size.
+            let mut stream = BufReader::with_capacity(1, Box::new(stream) as BoxPipe);
+            let peeking = shutdown.run_until_cancelled(timeout(HEADER_TIMEOUT, stream.fill_buf()));
+            let Some(Ok(Ok(&[first]))) = peeking.await else { return };
+            let source = source.await;
+            if first != TLS_HANDSHAKE {
                 return serve_http(router, stream, source, shutdown).await;
             }
-            // Without a certificate, close the connection.
-            let Some(config) = tls() else { return };
-            let accepting = TlsAcceptor::from(config).accept(stream);
-            if let Ok(Ok(stream)) = timeout(HEADER_TIMEOUT, accepting).await {
-                serve_http(router, stream, Source::Secure(source.await), shutdown).await;
+            let Some(source) = source.over_tls() else { return };
+            let agent =
+                if let Source::PassedThrough(agent) = &source { Some(&agent.id) } else { None };
+            match (api.tls)(agent) {
+                Some(config) => {
+                    let accepting = TlsAcceptor::from(config).accept(stream);
+                    if let Ok(Ok(stream)) = timeout(HEADER_TIMEOUT, accepting).await {
+                        serve_http(router, stream, source, shutdown).await;
+                    }
+                }
+                // The master would not know that the client is on another network.
+                None if matches!(source, Source::Client(Peer::External(_), _)) => {}
+                None => drop(
+                    shutdown.run_until_cancelled(relay::pass_through(&*api.masters, stream)).await,
+                ),
             }
-        });
-    }
-
-    fn spawn<S, F>(&self, stream: S, source: F, permit: OwnedSemaphorePermit)
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        F: Future<Output = Source> + Send + 'static,
-    {
-        let (router, shutdown) = (self.router.clone(), self.shutdown.clone());
-        self.tracker.spawn(async move {
-            let _permit = permit;
-            serve_http(router, stream, source.await, shutdown).await;
         });
     }
 }
 
 /// Serves the requests of a connection until it closes.
-async fn serve_http<S>(router: Router, stream: S, source: Source, shutdown: CancellationToken)
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
+async fn serve_http(
+    router: Router,
+    stream: impl Pipe,
+    source: Source,
+    shutdown: CancellationToken,
+) {
     let router = TowerToHyperService::new(router);
     let hangup = Hangup::default();
     let task = ConnectionTask::default();

@@ -60,7 +60,7 @@ async fn follow(socket: &mut WebSocket, call: &RequestContext, key: &Key) -> Opt
     let mut journal = call.api().master().ok()?.journal.watch();
     let shows_events = bramble_ui::events_query(key.request()).is_some();
     // Without a leader, the request has a copy of the last known state.
-    let is_stale = call.api_override.is_some();
+    let is_stale = call.is_partial;
     let serves = |route: &LeaderRoute| is_stale || matches!(route, LeaderRoute::Local { .. });
     if !serves(&route.borrow_and_update()) {
         return None;

@@ -1,7 +1,7 @@
 //! Web UI login: the form, the first user of a new cluster, and the session cookie.
 
 use super::{language, page};
-use crate::access::{Peer, ProxyEvidence};
+use crate::access::{Channel, Peer, ProxyEvidence};
 use crate::call::{RequestContext, Shared};
 use crate::change;
 use crate::error::ApiError;
@@ -15,7 +15,7 @@ use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::{Command, UserChange};
 use bramble_core::model::DAY_MS;
-use bramble_core::model::Time;
+use bramble_core::model::{State, Time};
 use bramble_protocol::operations as op;
 use bramble_protocol::secret::Secret;
 use bramble_ui::{LoginError, LoginForm, LoginStage};
@@ -24,8 +24,6 @@ use http::{HeaderValue, Method, Request, StatusCode};
 
 /// Lifetime of a web UI session in days.
 const LOGIN_DAYS: u64 = 30;
-/// The query parameter that makes the login page confirm that the first user was created.
-const CREATED: &str = "created";
 
 fn redirect(path: &str) -> Option<Reply> {
     let mut response = reply::empty(StatusCode::SEE_OTHER);
@@ -57,8 +55,11 @@ pub(crate) fn redirect_to_https(
     origin: &Origin,
     request: &Request<Body>,
 ) -> Option<Reply> {
-    let is_remote_plaintext =
-        !origin.secure && origin.forward_target.is_none() && !origin.peer.is_local();
+    let is_remote_plaintext = match origin.forward_target {
+        None => origin.channel != Channel::Tls && !origin.peer.is_local(),
+        // An agent without a certificate leaves this to the master.
+        Some(_) => origin.agent.is_some() && origin.channel == Channel::Plain,
+    };
     if !is_remote_plaintext || shared.open_api || !is_page_request(request) {
         return None;
     }
@@ -68,69 +69,67 @@ pub(crate) fn redirect_to_https(
     {
         return None;
     }
-    // A node without the cluster state cannot check for users, but it only has a certificate if
-    // users exist.
-    if shared.api.is_master() && !has_users(shared) {
-        return None;
-    }
-    (shared.api.tls)()?;
+    (shared.api.tls)(None)?;
     let host = request.headers().get(HOST)?.to_str().ok()?;
     let url = format!("https://{host}{}", request.uri().path_and_query()?);
-    let is_user_created = Query::of(request.uri()).flag(CREATED);
     let referer = request.headers().get(REFERER).and_then(|referer| referer.to_str().ok());
-    if is_user_created
-        || referer.is_some_and(|referer| referer.starts_with(&format!("http://{host}/")))
-    {
-        let html =
-            bramble_ui::continue_to_https(language(request.headers()), &url, is_user_created);
+    if referer.is_some_and(|referer| referer.starts_with(&format!("http://{host}/"))) {
+        let html = bramble_ui::continue_to_https(language(request.headers()), &url);
         return Some(page(StatusCode::OK, html));
     }
     redirect(&url)
 }
 
-fn has_users(shared: &Shared) -> bool {
-    shared.api.store.read(|state| !state.users.is_empty())
-}
-
-fn render_form(
-    call: &RequestContext,
-    next: &str,
-    is_created: bool,
-    error: Option<(LoginError<'_>, &str)>,
-) -> Result<String, ApiError> {
-    let stage = match has_users(&call.shared) {
-        true if is_created => LoginStage::UserCreated,
-        true => LoginStage::HasUsers,
-        false if call.shared.setup_code.is_some() => LoginStage::FirstUser,
-        false if setup_code::stored_code(&call.shared)?.is_some() => LoginStage::FirstUser,
-        false => LoginStage::NoUsers,
-    };
-    Ok(bramble_ui::login(language(&call.headers), LoginForm { next, error, stage }))
+/// Returns the form for a visitor. One who `wants_setup` gets that of the first administrator even if there are other users.
+fn stage(shared: &Shared, wants_setup: bool) -> Result<LoginStage, ApiError> {
+    let (has_users, has_administrator) =
+        shared.api.store.read(|state| (!state.users.is_empty(), state.has_administrator()));
+    Ok(match () {
+        () if has_administrator || (has_users && !wants_setup) => LoginStage::HasUsers,
+        () if shared.setup_code.is_some() || setup_code::stored_code(shared)?.is_some() => {
+            LoginStage::FirstUser
+        }
+        () => LoginStage::NoUsers,
+    })
 }
 
 /// Shows the form again with an error that the user can correct. Other errors are returned.
 fn reject(
     call: &RequestContext,
-    next: &str,
+    (next, wants_setup): (&str, bool),
     username: &str,
     error: ApiError,
 ) -> Result<Reply, ApiError> {
+    let message = error.message();
     let (status, shown) = match &error {
         ApiError::InvalidCredentials => (StatusCode::FORBIDDEN, LoginError::Credentials),
         ApiError::HasUsers => (StatusCode::FORBIDDEN, LoginError::HasUsers),
         ApiError::Argument(message) => (StatusCode::FORBIDDEN, LoginError::Invalid(message)),
+        ApiError::PlainCredentials => (error.status(), LoginError::Invalid(&message)),
         ApiError::TooManyLogins { seconds } => {
             (error.status(), LoginError::RateLimited { seconds: *seconds })
         }
         _ => return Err(error),
     };
-    Ok(page(status, render_form(call, next, false, Some((shown, username)))?))
+    let form = LoginForm {
+        next,
+        error: Some((shown, username)),
+        stage: stage(&call.shared, wants_setup)?,
+    };
+    Ok(page(status, bramble_ui::login(language(&call.headers), form)))
 }
 
 /// `GET /ui/login`.
 pub(crate) fn login_form(call: &RequestContext, op: &op::UiLoginForm) -> Result<Reply, ApiError> {
     let next = op.next.as_deref().unwrap_or("/ui/");
-    Ok(page(StatusCode::OK, render_form(call, next, op.created, None)?))
+    let stage = match stage(&call.shared, op.setup)? {
+        LoginStage::HasUsers if op.created => LoginStage::UserCreated,
+        stage => stage,
+    };
+    Ok(page(
+        StatusCode::OK,
+        bramble_ui::login(language(&call.headers), LoginForm { next, error: None, stage }),
+    ))
 }
 
 async fn fields(call: &RequestContext, body: Body) -> Result<Query, ApiError> {
@@ -144,11 +143,9 @@ pub(crate) async fn log_in(call: &RequestContext, body: Body) -> Result<Reply, A
     let field = |name| form.get(name).unwrap_or_default();
     let next = field("next");
     let (login, authentication) =
-        match login::verify_submitted(&call.shared, call.peer, field("user"), field("password"))
-            .await
-        {
+        match login::verify_submitted(call, field("user"), field("password")).await {
             Ok(login) => login,
-            Err(error) => return reject(call, next, field("user"), error),
+            Err(error) => return reject(call, (next, false), field("user"), error),
         };
     let (token, created_at) = (login::new_token(), call.api().store.date());
     let stored =
@@ -170,8 +167,11 @@ pub(crate) async fn log_in(call: &RequestContext, body: Body) -> Result<Reply, A
 pub(crate) async fn first_user(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let form = fields(call, body).await?;
     let field = |name| form.get(name).unwrap_or_default();
-    if has_users(&call.shared) {
-        return reject(call, "/ui/", field("user"), ApiError::HasUsers);
+    if let Err(error) = login::check_channel(&call.shared, call.peer, call.channel) {
+        return reject(call, ("/ui/", true), field("user"), error);
+    }
+    if call.api().store.read(State::has_administrator) {
+        return reject(call, ("/ui/", true), field("user"), ApiError::HasUsers);
     }
     let created = match setup_code::check(&call.shared, call.peer, field("code")).await {
         Ok(()) => native::put_administrator(call, field("user"), field("password")).await,
@@ -180,9 +180,9 @@ pub(crate) async fn first_user(call: &RequestContext, body: Body) -> Result<Repl
     match created {
         Ok(()) => {
             setup_code::delete_code(call).await?;
-            redirect(&format!("/ui/login?{CREATED}=true")).ok_or(ApiError::NoRoute)
+            redirect("/ui/login?created=true").ok_or(ApiError::NoRoute)
         }
-        Err(error) => reject(call, "/ui/", field("user"), error),
+        Err(error) => reject(call, ("/ui/", true), field("user"), error),
     }
 }
 

@@ -9,7 +9,8 @@ use crate::transport::body;
 use crate::transport::query::Query;
 use crate::transport::reply::{self, Reply};
 use axum::body::Body;
-use bramble_core::model::{AgentId, AppId};
+use bramble_core::model::{AgentId, AppId, TokenRole};
+use bramble_protocol::native::NEVER_EXPIRES;
 use bramble_protocol::operations as op;
 use bramble_protocol::usage::{Span, UsageStep};
 use bramble_ui::parts::{self, NodeSystem, UsageOf};
@@ -57,20 +58,26 @@ pub(crate) fn certificates(call: &RequestContext) -> Result<Reply, ApiError> {
 }
 
 /// Renders the instructions for joining another node.
-pub(crate) fn join(call: &RequestContext) -> Result<Reply, ApiError> {
-    let token = call.join_token()?;
+pub(crate) async fn join(call: &RequestContext, is_agent: bool) -> Result<Reply, ApiError> {
+    let token = native::join_tokens::issue(call, role_of(is_agent), None).await?.token;
     let qr_modules = QrCode::encode_text(&token, QrCodeEcc::Low).map(|code| {
         let side = code.size();
         (0..side).map(|y| (0..side).map(|x| code.get_module(x, y)).collect()).collect()
     });
     let qr_modules: Vec<Vec<bool>> = qr_modules.unwrap_or_default();
-    Ok(page(StatusCode::OK, parts::join(language(&call.headers), &token, &qr_modules)))
+    Ok(page(StatusCode::OK, parts::join(language(&call.headers), (&token, is_agent), &qr_modules)))
+}
+
+fn role_of(is_agent: bool) -> TokenRole {
+    if is_agent { TokenRole::Agent } else { TokenRole::Master }
 }
 
 /// `GET /ui/vendor-data?from=&checksum=`: downloads the script with which cloud-init installs a node and joins it.
-pub(crate) fn vendor_data(call: &RequestContext, op: &op::UiVendorData) -> Result<Reply, ApiError> {
+pub(crate) async fn vendor_data(
+    call: &RequestContext,
+    op: &op::UiVendorData,
+) -> Result<Reply, ApiError> {
     const TEMPLATE: &str = include_str!("../../../../cross/packaging/vendor-data.sh");
-    let token = call.join_token()?;
     let from = op.from.trim();
     // It becomes a part of a shell script.
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._~:/%@+-".contains(c);
@@ -90,6 +97,8 @@ pub(crate) fn vendor_data(call: &RequestContext, op: &op::UiVendorData) -> Resul
                 .into(),
         ));
     }
+    let ttl = op.lasting.then_some(NEVER_EXPIRES);
+    let token = native::join_tokens::issue(call, role_of(op.agent), ttl).await?.token;
     let script = TEMPLATE
         .replacen("@CHECKSUM@", &checksum, 1)
         .replacen("token=''", &format!("token='{token}'"), 1)

@@ -29,6 +29,8 @@ pub(super) struct Key {
     pub host: String,
     pub language: Language,
     pub user: Option<(String, Permissions)>,
+    pub needs_setup: bool,
+    pub session: Option<String>,
 }
 
 impl Key {
@@ -39,6 +41,8 @@ impl Key {
             query: &self.query,
             host: &self.host,
             language: self.language,
+            needs_setup: self.needs_setup,
+            session: self.session.as_deref(),
             user,
         }
     }

@@ -4,9 +4,10 @@ use super::shared::Key;
 use super::{POLICY, language, page, usage};
 use crate::call::RequestContext;
 use crate::error::ApiError;
+use crate::login::{self, Principal};
 use crate::native;
 use crate::transport::reply::Reply;
-use bramble_core::model::{GroupId, State};
+use bramble_core::model::{State, shows_variables};
 use bramble_ui::{ClusterSnapshot, Page};
 use http::StatusCode;
 use http::header::{ACCEPT, CONTENT_SECURITY_POLICY, HOST};
@@ -35,17 +36,16 @@ pub(super) fn key(call: &RequestContext, path: &str) -> Key {
         query: call.query.pairs().iter().cloned().collect(),
         host: host[..port].into(),
         language: language(&call.headers),
+        needs_setup: call.principal == Principal::Loopback,
+        session: login::token_name(call),
         user: call.principal.user().map(|login| (login.name.clone(), login.permissions.clone())),
     }
 }
 
 pub(super) async fn render(call: &RequestContext, key: &Key) -> Page {
     let (request, shared) = (key.request(), &call.shared);
-    let limited =
-        request.user.filter(|(_, permissions)| !permissions.contains_key(&GroupId::root()));
-    let filtered = limited.map(|(name, permissions)| {
-        call.with_state(call.api().store.read(|state| state.filtered_for_user(name, permissions)))
-    });
+    let limited = request.user.filter(|(_, permissions)| !shows_variables(permissions, "/"));
+    let filtered = limited.map(|(name, permissions)| call.for_reader(name, permissions));
     let visible = filtered.as_ref().unwrap_or(call);
     usage::refresh(visible, request);
     let alerts = visible.alerts().await;

@@ -45,9 +45,9 @@ impl Dispatcher {
                     .iter()
                     .filter_map(|(id, node)| Some((Some(id.clone()), node.address.clone()?)));
                 let tokens = state
-                    .agent_tokens
+                    .join_tokens
                     .values()
-                    .filter(|token| token.used_by.is_none() && date < token.expires_at);
+                    .filter(|token| token.used_by.is_none() && token.is_valid_at(date));
                 Vec::from_iter(
                     nodes.chain(tokens.filter_map(|token| Some((None, token.address.clone()?)))),
                 )

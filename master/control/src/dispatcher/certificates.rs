@@ -5,13 +5,15 @@ use super::Dispatcher;
 use crate::node_tls::{HttpsError, https_ca, names_of};
 use crate::store::Store;
 use crate::vault::Vault;
+use bramble_core::level::Gate;
 use bramble_core::model::DAY_MS;
 use bramble_core::model::{AgentId, Published, State, Time};
 use bramble_core::services::{self, ServiceTable};
 use bramble_net::{WebTlsError, certified_key};
 use bramble_protocol::secret::Secret;
 use bramble_protocol::{
-    API_HOST, API_HOST_PREFIX, HTTPS_CA_SECRET, acme_certificate_secret, is_cluster_secret,
+    API_HOST, API_HOST_PREFIX, HTTPS_CA_SECRET, ROUTE_CERTIFICATE_NAME, acme_certificate_secret,
+    api_host, is_cluster_secret,
 };
 use rustls::pki_types::pem;
 use std::collections::BTreeMap;
@@ -54,7 +56,7 @@ pub struct ServedCertificate {
 #[derive(Default)]
 pub(super) struct CertificateSet {
     by_host: BTreeMap<String, Secret>,
-    /// For the API. Each names only its node and the cluster address.
+    /// For the API of agents that cannot pass TLS through to a master. Each names only its node and the cluster address.
     by_node: BTreeMap<AgentId, Secret>,
     /// All that each restricted agent gets.
     of_restricted: BTreeMap<AgentId, BTreeMap<String, Secret>>,
@@ -66,7 +68,10 @@ impl CertificateSet {
             return self.of_restricted.get(agent).cloned().unwrap_or_default();
         }
         let mut all = self.by_host.clone();
-        all.extend(self.by_node.get(agent).map(|pem| (API_HOST.into(), pem.clone())));
+        match self.by_node.get(agent) {
+            Some(pem) => drop(all.insert(API_HOST.into(), pem.clone())),
+            None => all.retain(|key, _| api_host(key).is_none()),
+        }
         all
     }
 }
@@ -108,7 +113,7 @@ struct Issued {
 struct Sources {
     /// Each host with the secrets that its apps name.
     hosts: BTreeMap<String, Vec<String>>,
-    /// Names and addresses of each node, if the API is served over HTTPS.
+    /// Names and addresses of each node that ends TLS for the API itself.
     nodes: BTreeMap<AgentId, Vec<String>>,
     restricted: BTreeMap<AgentId, Published>,
     /// The version and modification time of all relevant secrets. Versions alone repeat when a
@@ -141,10 +146,13 @@ impl Sources {
         let mut versions: Vec<_> = hosts.iter().map(version_of).collect();
         versions.extend(acme_hosts.iter().map(|host| version(&acme_certificate_secret(host))));
         versions.push(version(HTTPS_CA_SECRET));
+        let passes_tls_through = |id| {
+            state.supports(Gate::ClosedByDefault) && state.agent_supports(id, Gate::ClosedByDefault)
+        };
         let nodes = state
             .agents
             .iter()
-            .filter(|(id, _)| !state.users.is_empty() && !state.is_restricted(id))
+            .filter(|(id, _)| !passes_tls_through(id) && !state.is_restricted(id))
             .map(|(id, agent)| {
                 let addresses =
                     [services::address(state, id), table.cluster.cluster_address.map(Into::into)];
@@ -221,7 +229,7 @@ impl Certificates {
             Subject::Host(host) => resolved.contains_key(host),
             Subject::Node(id) => by_node.contains_key(id),
         });
-        // The CLI accepts any certificate of the cluster's CA for the API, and `acme-hosts` are names of the API.
+        // The previous release's CLI accepts any certificate of the cluster's CA for the API, and `acme-hosts` are names of the API.
         let public_pem = |host: &String| {
             let served = resolved
                 .get(host)
@@ -295,7 +303,8 @@ impl CertificateCache {
         if let Some(error) = &secret_error {
             tracing::warn!(host, %error, "failed to load host certificate, falling back to the cluster CA");
         }
-        let pem = self.issue(store, vault, Subject::Host(host.into()), &[host.to_string()]).await;
+        let names = [host.to_string(), ROUTE_CERTIFICATE_NAME.into()];
+        let pem = self.issue(store, vault, Subject::Host(host.into()), &names).await;
         ServedCertificate { origin: Origin::Cluster, pem, secrets, secret_error, wildcard }
     }
 

@@ -1,6 +1,6 @@
 //! Passes the images of its own apps to a restricted agent. Other nodes refuse its requests, and may be behind NAT.
 
-use super::restriction::Restricted;
+use super::restriction::AgentRights;
 use super::{Dispatcher, holders};
 use bramble_core::model::{AgentId, NodeId, qualified_name};
 use bramble_net::{Alpn, Link, read_frame_within, write_frame};
@@ -79,9 +79,7 @@ impl Relay<'_> {
     fn holders(&self, request: &PeerRequest) -> Vec<NodeId> {
         let dispatcher = self.dispatcher;
         let is_own = |reference: &str| {
-            dispatcher
-                .store
-                .read(|state| Restricted { state, id: &self.agent }.uses_image(reference))
+            dispatcher.store.read(|state| AgentRights::of(state, &self.agent).uses_image(reference))
         };
         match request {
             PeerRequest::Image { reference } if is_own(reference) => {

@@ -1,7 +1,7 @@
 //! Handles the frames that an agent sends in its session.
 
 use super::gateways::Gateway;
-use super::restriction::Restricted;
+use super::restriction::AgentRights;
 use super::updates::Outbound;
 use super::{DispatchError, Dispatcher, holders};
 use bramble_core::command::Command;
@@ -112,20 +112,12 @@ async fn handle_frame(
         ToMaster::Statuses(statuses) => statuses.iter().map(key).collect(),
         _ => Vec::new(),
     };
-    let is_restricted = dispatcher.is_restricted(agent_id);
-    if is_restricted
-        && !dispatcher.store.read(|state| Restricted { state, id: agent_id }.admits(&mut message))
-    {
+    if !dispatcher.store.read(|state| AgentRights::of(state, agent_id).admits(&mut message)) {
         return Ok(None);
     }
     match message {
         ToMaster::Hello { .. } => return Err(DispatchError::NoHello),
-        ToMaster::Offer(offer) if offer.agent_id == *agent_id => {
-            dispatcher.leader_state.offers.put(offer)
-        }
-        ToMaster::Offer(offer) => {
-            tracing::warn!(%agent_id, other = %offer.agent_id, "ignoring offer on behalf of another agent");
-        }
+        ToMaster::Offer(offer) => dispatcher.leader_state.offers.put(offer),
         ToMaster::TableApplied(number) => {
             gateway.iter().for_each(|gateway| gateway.set_applied(number))
         }
@@ -153,7 +145,7 @@ async fn handle_frame(
             let puller = puller.and_then(|id| {
                 dispatcher.store.read(|state| Some(state.agents.get(&id)?.name.clone()))
             });
-            let holders = if is_restricted {
+            let holders = if dispatcher.is_restricted(agent_id) {
                 holders::relay(dispatcher)
             } else {
                 holders::of(dispatcher, agent_id, &reference, digest.as_deref())

@@ -49,7 +49,7 @@ pub use certificates::{Certificates, Origin, ServedCertificate};
 use changes::ClusterFacts;
 use gateways::Gateways;
 use parking_lot::{Mutex, MutexGuard};
-use restriction::Restricted;
+use restriction::AgentRights;
 use services::ServiceFeed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -296,11 +296,8 @@ impl Dispatcher {
         authority.certify(&node_id).map_err(|error| error.to_string())
     }
 
-    /// A node that has been removed counts as restricted while its session ends.
     fn is_restricted(&self, id: &AgentId) -> bool {
-        self.store.read(|state| {
-            state.is_restricted(id) || state.removed.contains_key(&NodeId::new(id.as_str()))
-        })
+        self.store.read(|state| AgentRights::of(state, id).is_restricted)
     }
 
     fn is_outdated(&self, agent_id: &AgentId) -> bool {
@@ -481,9 +478,7 @@ impl Dispatcher {
         agent_id: AgentId,
         request: StreamRequest,
     ) -> Result<AgentStream, StreamError> {
-        if self.is_restricted(&agent_id)
-            && !self.store.read(|state| Restricted { state, id: &agent_id }.may_receive(&request))
-        {
+        if !self.store.read(|state| AgentRights::of(state, &agent_id).may_receive(&request)) {
             let name = self.store.read(|state| state.agent_name(&agent_id));
             return Err(StreamError::Failed(format!(
                 "{name} is a restricted agent, and cannot be asked for this"

@@ -1,4 +1,4 @@
-//! Decides every message and stream between the leader and a restricted agent.
+//! Decides every message and stream between the leader and an agent, by what the agent has been assigned.
 //!
 //! Each match is exhaustive, so a new message does not compile until it has a decision.
 
@@ -10,14 +10,26 @@ use bramble_protocol::logs::TaskSelector;
 use bramble_protocol::message::{StreamRequest, ToMaster};
 use std::net::IpAddr;
 
-pub(super) struct Restricted<'a> {
-    pub state: &'a State,
-    pub id: &'a AgentId,
+pub(super) struct AgentRights<'a> {
+    state: &'a State,
+    id: &'a AgentId,
+    pub is_restricted: bool,
 }
 
-impl Restricted<'_> {
+impl<'a> AgentRights<'a> {
+    /// A node that has been removed counts as restricted while its session ends.
+    pub fn of(state: &'a State, id: &'a AgentId) -> Self {
+        let is_removed = state.removed.contains_key(&NodeId::new(id.as_str()));
+        Self { state, id, is_restricted: state.is_restricted(id) || is_removed }
+    }
     /// Returns the record to register, without the claims that would affect other nodes.
-    pub fn record(&self, claimed: Agent, seen_at: Option<IpAddr>) -> Option<Agent> {
+    pub fn record(&self, mut claimed: Agent, seen_at: Option<IpAddr>) -> Option<Agent> {
+        let others = self.state.agents.values().filter(|other| other.id != *self.id);
+        let mut tunnels = others.flat_map(|other| &other.tunnel);
+        claimed.tunnel.take_if(|own| tunnels.any(|other| other.public_key == own.public_key));
+        if !self.is_restricted {
+            return Some(claimed);
+        }
         let Agent {
             id,
             name: _,
@@ -34,13 +46,6 @@ impl Restricted<'_> {
         let name = self.state.nodes.get(&NodeId::new(id.as_str()))?.name.clone();
         reach.ip = seen_at?.to_canonical().to_string();
         reach.host.clone_from(&reach.ip);
-        let mut others = self
-            .state
-            .agents
-            .values()
-            .filter(|other| other.id != id)
-            .flat_map(|other| &other.tunnel);
-        tunnel.take_if(|own| others.any(|other| other.public_key == own.public_key));
         tunnel.iter_mut().for_each(|tunnel| tunnel.host_networks.clear());
         let storage =
             Some(StorageSupport { btrfs_missing: Some("it is a restricted agent".into()) });
@@ -69,14 +74,18 @@ impl Restricted<'_> {
             | ToMaster::Renewed { ca: _ }
             | ToMaster::Renew { requested_ms: _ } => true,
             ToMaster::Offer(offer) => {
-                offer.hostname = self.state.agent_name(self.id);
+                if self.is_restricted {
+                    offer.hostname = self.state.agent_name(self.id);
+                }
                 offer.agent_id == *self.id
             }
             ToMaster::Statuses(statuses) => {
-                statuses.retain(|status| {
-                    self.state.tasks_on(self.id).any(|(_, task)| task.id == status.task_id)
+                statuses.retain(|status| match self.state.task(&status.task_id) {
+                    Some((_, task)) => task.agent_id == *self.id,
+                    // The exit of a task that the cluster has given up changes nothing, but is an event.
+                    None => !self.is_restricted,
                 });
-                for status in statuses {
+                for status in statuses.iter_mut().filter(|_| self.is_restricted) {
                     status.image_digests.clear();
                     status.executor_updates.clear();
                 }
@@ -89,6 +98,12 @@ impl Restricted<'_> {
                         .any(|(holder, released, _)| (holder, released) == (self.id, id))
                 });
                 !ids.is_empty()
+            }
+            // These describe the agent's own disk, which may have copies that the state does not know.
+            ToMaster::Volumes(_) | ToMaster::Images(_) | ToMaster::FindHolders { .. }
+                if !self.is_restricted =>
+            {
+                true
             }
             ToMaster::Volumes(reports) => {
                 reports.retain(|(id, report)| report.is_none() || self.owns(id));
@@ -111,6 +126,7 @@ impl Restricted<'_> {
     pub fn may_receive(&self, request: &StreamRequest) -> bool {
         use StreamRequest as Request;
         match request {
+            _ if !self.is_restricted => true,
             Request::Logs { task_id, .. }
             | Request::Exec { task_id, .. }
             | Request::File { task_id, .. } => self.may_have_run(task_id),

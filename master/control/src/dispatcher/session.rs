@@ -3,7 +3,7 @@
 
 use super::agent_link::AgentLink;
 use super::inbound::listen;
-use super::restriction::Restricted;
+use super::restriction::AgentRights;
 use super::updates::{GatewayKind, Updates};
 use super::{DispatchError, Dispatcher, lease, registration, table_sender};
 use bramble_core::model::{Agent, AgentId, NodeId};
@@ -73,13 +73,11 @@ pub(super) async fn open<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
         return Err(DispatchError::Version(mismatch));
     }
     dispatcher.refused.forget(agent_id);
-    if dispatcher.is_restricted(agent_id) {
-        let seen_at = agent_link.connection().map(|connection| connection.remote_address().ip());
-        let record = dispatcher.store.read(|state| {
-            Restricted { state, id: agent_id }.record(opened.hello.agent.clone(), seen_at)
-        });
-        opened.hello.agent = record.ok_or(DispatchError::NotAdmitted(node_id))?;
-    }
+    let seen_at = agent_link.connection().map(|connection| connection.remote_address().ip());
+    let claimed = opened.hello.agent;
+    let record =
+        dispatcher.store.read(|state| AgentRights::of(state, agent_id).record(claimed, seen_at));
+    opened.hello.agent = record.ok_or(DispatchError::NotAdmitted(node_id))?;
     if let Some(other) = dispatcher.name_conflict(&opened.hello.agent) {
         return Err(DispatchError::NameTaken { name: opened.hello.agent.name, other });
     }

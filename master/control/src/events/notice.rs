@@ -1,7 +1,8 @@
 //! An event and its wire formats.
 
 use super::translate::TranslatedEvent;
-use bramble_core::model::{Deployment, Time};
+use bramble_core::model::{AppId, Deployment, Permissions, Time};
+use bramble_protocol::rest::app::canonical;
 use bramble_protocol::rest::event::{EventBody, EventJson};
 use bytes::Bytes;
 use std::sync::{Arc, OnceLock};
@@ -69,6 +70,25 @@ impl Notice {
             return self.write(format);
         }
         self.frame.get_or_init(|| self.write(PlanFormat::Light)).clone()
+    }
+
+    /// Like [`Notice::frame`], without the values of variables. A definition that no deployment has is left out.
+    pub fn masked_frame(&self, format: PlanFormat) -> Option<Bytes> {
+        let has_definition =
+            format == PlanFormat::Heavy || matches!(self.body, EventBody::ApiPost { .. });
+        let Some(deployment) = self.deployment.as_ref().filter(|_| has_definition) else {
+            return Some(self.frame(format));
+        };
+        let (mut deployment, mut body) = (Deployment::clone(deployment), self.body.clone());
+        deployment.mask_variables(&Permissions::new());
+        if let EventBody::ApiPost { app_definition, .. } = &mut body {
+            **app_definition =
+                canonical(deployment.target.apps.get(&AppId::new(&*app_definition.id))?);
+        }
+        Some(
+            Self::new(TranslatedEvent { body, deployment: Some(deployment.into()) }, self.at)
+                .write(format),
+        )
     }
 
     fn write(&self, format: PlanFormat) -> Bytes {

@@ -162,7 +162,7 @@ impl Translator {
                 affected.push(change.app_id().clone());
             }
             if let Some(body) = request_event(&requester, change, &deployment) {
-                self.emit(body);
+                self.emit_for_deployment(&deployment, body);
             }
         }
         let matching = self.group.take_if(|(_, version)| *version == deployment.version);

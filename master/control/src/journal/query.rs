@@ -90,7 +90,7 @@ impl Search<'_> {
             let Some(mut entry) = is_selected.then(|| line.entry()).flatten() else { continue };
             if let Some(actor) = entry.record.actor.as_mut().filter(|_| self.permissions.is_some())
             {
-                actor.token = None;
+                (actor.token, actor.address) = (None, None);
             }
             self.matches += 1;
             self.found.insert((line.at.cluster_time, Reverse(self.matches)), entry);

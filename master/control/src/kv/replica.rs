@@ -9,7 +9,7 @@ use crate::store::Store;
 use bramble_core::command::{Command, KeyError, KeyErrorKind, KeyWrite, KvCommand, Rejection};
 use bramble_core::event::Event;
 use bramble_core::model::{AgentId, KeyChange, KeySpace, SpaceId};
-use bramble_net::{Link, consume_end, read_frame_within, write_frame};
+use bramble_net::{Link, Peer, consume_end, read_frame_within, write_frame};
 use bramble_protocol::kv::{KvData, KvQuery, KvRequest, KvResponse, KvResult};
 use bramble_protocol::settings::KV_WRITE_RATE;
 use parking_lot::Mutex;
@@ -48,16 +48,15 @@ impl Replica {
 
     /// Serves the requests of another node until its link closes.
     pub async fn serve(self: Arc<Self>, link: Link) {
-        let restricted =
-            link.peer.as_ref().filter(|peer| peer.is_restricted).map(|peer| peer.node_id.agent());
+        let agent = link.peer.clone().filter(|peer| !peer.is_master());
         while let Ok((send, receive)) = link.connection.accept_bi().await {
-            tokio::spawn(self.clone().serve_stream(restricted.clone(), send, receive));
+            tokio::spawn(self.clone().serve_stream(agent.clone(), send, receive));
         }
     }
 
     async fn serve_stream(
         self: Arc<Self>,
-        restricted: Option<AgentId>,
+        agent: Option<Peer>,
         mut send: SendStream,
         mut receive: RecvStream,
     ) {
@@ -67,10 +66,17 @@ impl Replica {
             return;
         };
         consume_end(&mut receive);
-        if restricted.is_some_and(|agent| !self.has_task_in(&agent, &request.space)) {
+        if agent.is_some_and(|agent| !self.may_use(&agent, &request.space)) {
+            let Leadership { is_leader, leader, .. } = self.leadership.borrow().clone();
             let refusal = KeyErrorKind::Unavailable
-                .because("a restricted agent can use only the key spaces of its tasks");
-            return drop(write_frame(&mut send, &KvResponse::Done(Err(refusal))).await);
+                .because("an agent can use only the key spaces of its tasks");
+            // A follower may not have applied the task's assignment yet.
+            let response = if is_leader {
+                KvResponse::Done(Err(refusal))
+            } else {
+                KvResponse::Redirect { leader }
+            };
+            return drop(write_frame(&mut send, &response).await);
         }
         let response = tokio::select! {
             biased;
@@ -80,6 +86,11 @@ impl Replica {
         if let Err(error) = write_frame(&mut send, &response).await {
             tracing::debug!(%error, "failed to send a key-value response");
         }
+    }
+
+    fn may_use(&self, agent: &Peer, space: &SpaceId) -> bool {
+        (*space == SpaceId::Host && !agent.is_restricted)
+            || self.has_task_in(&agent.node_id.agent(), space)
     }
 
     fn has_task_in(&self, agent: &AgentId, space: &SpaceId) -> bool {

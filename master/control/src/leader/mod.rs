@@ -33,6 +33,8 @@ pub struct LeaderState {
     pub alerts: alert_board::AlertBoard,
     /// Why the history of ACME orders cannot be stored. No order starts until it can.
     pub acme_storage_error: watch::Sender<Option<String>>,
+    /// The API clients that will be refused once the feature level has risen, each with what it must change.
+    pub closing_clients: parking_lot::Mutex<std::collections::BTreeMap<String, String>>,
 }
 
 impl LeaderState {

@@ -1,8 +1,9 @@
 //! Accepts API requests that other nodes forward.
 
-use super::Relayed;
 use super::pipe::QuicPipe;
+use super::{Relayed, RelayingAgent};
 use crate::store::Store;
+use bramble_core::model::NodeRole;
 use bramble_net::Link;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -18,19 +19,33 @@ pub async fn serve_forwarded(link: Link, store: Arc<Store>, relayed: mpsc::Sende
     loop {
         let streams = link.connection.accept_bi().await;
         // Check membership for every stream, because a removed node's certificate is still valid.
-        if !store.read(|state| state.nodes.contains_key(node)) {
+        let Some(role) = store.read(|state| Some(state.nodes.get(node)?.role)) else {
             tracing::info!(%node, "rejected forwarded request from a node that is not a member");
             link.connection.close(CLOSE_NOT_MEMBER.into(), b"not admitted");
             return;
-        }
+        };
         let Ok((send, receive)) = streams else { return };
-        let pipe = Box::new(QuicPipe::new(send, receive));
+        let agent = (role == NodeRole::Agent || !peer.is_master()).then(|| RelayingAgent {
+            id: node.agent(),
+            address: link.connection.remote_address(),
+            is_restricted: peer.is_restricted,
+        });
         // This fails only once the API has stopped.
         if relayed
-            .send(Relayed { from: node.clone(), is_restricted: peer.is_restricted, pipe })
+            .send(Relayed { agent, pipe: Box::new(QuicPipe::new(send, receive)) })
             .await
             .is_err()
         {
+            return;
+        }
+    }
+}
+
+/// Hands each stream of a master's link to the API of an agent, which has no state to check the master against.
+pub async fn serve_forwarded_by_master(link: Link, relayed: mpsc::Sender<Relayed>) {
+    while let Ok((send, receive)) = link.connection.accept_bi().await {
+        let pipe = Box::new(QuicPipe::new(send, receive));
+        if relayed.send(Relayed { agent: None, pipe }).await.is_err() {
             return;
         }
     }

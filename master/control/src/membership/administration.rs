@@ -140,7 +140,7 @@ impl Administration {
         let (node_name, master, tasks) = self.node_summary(node_id);
         let name = node_name.ok_or_else(|| AdministrationError::Unknown(node_id.to_string()))?;
         let (token, sealed) = self.ca.new_token().await?;
-        let join_secret_sha256 = token.secret_sha256();
+        let join_secret_sha256 = self.ca.admitting_digest(&token);
         let command = Command::RemoveNode {
             node_id: node_id.clone(),
             join_secret_sha256,

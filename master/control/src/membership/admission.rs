@@ -11,7 +11,7 @@ use crate::propose::{Propose, ProposeError};
 use crate::store::Store;
 use bramble_core::command::Command;
 use bramble_core::level::check_window;
-use bramble_core::model::{Node, NodeId, NodeRole, RestrictionChange, State, Time};
+use bramble_core::model::{Node, NodeId, NodeRole, RestrictionChange, State, Time, TokenRole};
 use bramble_core::remedy::Operation;
 use bramble_net::{Admit, AdmitFuture, Admitted, Candidate, Refusal};
 use bramble_protocol::timestamp;
@@ -63,19 +63,15 @@ impl Admission {
     /// The reason for the rejection, which is sent to the joining node.
     pub async fn decide_as_leader(&self, candidate: Candidate) -> Result<Admitted, Refusal> {
         let Candidate { mut node, secret_sha256, default_name, level } = candidate;
-        let expected =
-            self.store.read(|s| s.cluster.as_ref().map(|c| c.join_secret_sha256.clone()));
-        let date = self.store.date();
-        let is_restricted = self
-            .store
-            .read(|state| check_restriction(state, &node, &secret_sha256, date))
-            .map_err(|reason| Refusal::Never(reason.into()))?;
-        if !is_restricted && expected.as_deref() != Some(secret_sha256.as_str()) {
-            tracing::warn!(node_id = %node.id, name = %node.name, "join rejected: invalid token");
-            let reason = "the join token is not this cluster's current one. Run `bramble token` on a \
-                 node of the cluster, or `bramble token create` for a restricted agent";
-            return Err(Refusal::Never(reason.into()));
-        }
+        let (role, date) = (self.role_of(&secret_sha256)?, self.store.date());
+        let checked =
+            self.store.read(|state| check_token(state, &node, (&secret_sha256, role), date));
+        let is_restricted = checked
+            .map_err(|reason| {
+                tracing::warn!(node_id = %node.id, name = %node.name, reason, "join rejected");
+                Refusal::Never(reason.into())
+            })?
+            .is_restricted();
         if let Err(mismatch) = check_window(level) {
             return Err(Refusal::Never(format!("{} cannot join, because {mismatch}", node.name)));
         }
@@ -138,6 +134,25 @@ impl Admission {
         }
     }
 
+    /// Returns the role of the token with this secret, or `None` if the cluster has no such token.
+    fn role_of(&self, secret_sha256: &str) -> Result<Option<TokenRole>, Refusal> {
+        let (issued, own_secret) = self.store.read(|state| {
+            let own_secret = state.cluster.as_ref().filter(|_| state.has_bootstrap_token());
+            (
+                state.join_tokens.get(secret_sha256).map(|token| token.role),
+                own_secret.map(|cluster| cluster.join_secret_sha256.clone()),
+            )
+        });
+        Ok(match own_secret {
+            Some(own) if own == secret_sha256 => Some(TokenRole::Master),
+            Some(_) if issued.is_none() => {
+                let own = self.ca.token().map_err(|error| Refusal::NotNow(error.to_string()))?;
+                own.for_agents().matches(secret_sha256).then_some(TokenRole::Agent)
+            }
+            _ => issued,
+        })
+    }
+
     /// Returns another node with the same name, preferring a connected node.
     fn name_conflict(&self, node: &Node) -> Option<NameConflict> {
         let namesakes: Vec<(NodeId, Option<Time>)> = self.store.read(|state| {
@@ -159,40 +174,46 @@ impl Admission {
     }
 }
 
-/// Returns whether the secret is that of an agent token.
-fn check_restriction(
+/// Checks that a token admits this node, and returns the token's role.
+fn check_token(
     state: &State,
     node: &Node,
-    secret_sha256: &str,
+    (secret_sha256, role): (&str, Option<TokenRole>),
     date: Time,
-) -> Result<bool, &'static str> {
-    let token = state.agent_tokens.get(secret_sha256);
-    if state.nodes.contains_key(&node.id)
-        && state.is_restricted(&node.id.agent()) != token.is_some()
-    {
-        return Err(
-            "this node has joined with another kind of token. Remove it, and run `bramble reset-identity` on it",
-        );
-    }
-    let Some(token) = token else { return Ok(false) };
+) -> Result<TokenRole, &'static str> {
+    let role = role.ok_or(
+        "the join token is not valid for this cluster: it may have been revoked. Run `bramble token` on a \
+         master, or `bramble token create` for a restricted agent",
+    )?;
+    let token = state.join_tokens.get(secret_sha256);
     // A node inherits the data and the settings that belong to its name.
     let names = state.nodes.values().map(|other| (other.id.as_str(), &other.name));
     let mut names =
         names.chain(state.agents.values().map(|other| (other.id.as_str(), &other.name)));
     Err(match () {
-        () if token.expires_at <= date => {
-            "the agent token has expired. Get a new one with `bramble token create`"
+        () if state.nodes.contains_key(&node.id)
+            && state.is_restricted(&node.id.agent()) != role.is_restricted() =>
+        {
+            "this node has joined with another kind of token. Remove it, and run `bramble reset-identity` on it"
         }
-        () if token.used_by.as_ref().is_some_and(|id| *id != node.id) => {
+        () if token.is_some_and(|token| !token.is_valid_at(date)) => match role {
+            TokenRole::Restricted => {
+                "the agent token has expired. Get a new one with `bramble token create`"
+            }
+            _ => "the join token has expired. Get a new one with `bramble token`",
+        },
+        () if token.and_then(|token| token.used_by.as_ref()).is_some_and(|id| *id != node.id) => {
             "another node has used this agent token. Get a new one with `bramble token create`"
         }
-        () if node.role != NodeRole::Agent => {
+        () if role != TokenRole::Master && node.role != NodeRole::Agent => {
             "an agent token cannot admit a master. Start the node with `bramble agent`"
         }
-        () if names.any(|(id, name)| id != node.id.as_str() && *name == node.name) => {
+        () if role.is_restricted()
+            && names.any(|(id, name)| id != node.id.as_str() && *name == node.name) =>
+        {
             "another node has this name. Choose another --name, or remove that node and then create a new token"
         }
-        () => return Ok(true),
+        () => return Ok(role),
     })
 }
 

@@ -5,13 +5,16 @@
 
 use crate::backoff::Backoff;
 use crate::membership::bootstrap::BootstrapKeys;
+use crate::node_tls::{HttpsError, https_ca};
 use crate::peers::KeyHolders;
 use crate::propose::{Propose, ProposeError};
 use crate::store::Store;
 use crate::vault::{Vault, VaultError};
 use bramble_core::command::Command;
+use bramble_core::level::Gate;
 use bramble_core::model::{NodeId, SealedToken};
 use bramble_net::{CaError, ClusterCa, JoinToken, TokenError};
+use bramble_protocol::HTTPS_CA_SECRET;
 use bramble_protocol::secret::Secret;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +37,8 @@ pub enum ClusterKeysError {
     Vault(#[from] VaultError),
     #[error("invalid cluster CA")]
     Authority(#[from] CaError),
+    #[error("failed to create the HTTPS CA")]
+    Https(#[from] HttpsError),
     #[error("invalid join token in the cluster state")]
     Token(#[from] TokenError),
     #[error("the stored join token is not valid UTF-8")]
@@ -97,8 +102,8 @@ impl Authority {
         Ok(text.parse()?)
     }
 
-    /// Runs on the leader. Stores the CA key and the join token in the state, and rotates them
-    /// when that is due.
+    /// Runs on the leader. Stores the CA key and the join token in the state, rotates them when that is
+    /// due, and creates the HTTPS CA.
     pub async fn maintain_keys(&self, stop: CancellationToken) {
         let mut changes = self.store.watch();
         let mut backoff = Backoff::default();
@@ -134,6 +139,11 @@ impl Authority {
         let result = match &self.bootstrap_keys {
             Some(bootstrap) if !is_stored => self.store_bootstrap_keys(bootstrap).await,
             _ if rotation_due => self.rotate_keys().await,
+            _ if is_stored
+                && !self.store.read(|state| state.secrets.contains_key(HTTPS_CA_SECRET)) =>
+            {
+                https_ca(&self.store, &self.vault).await.map(drop).map_err(Into::into)
+            }
             _ => return true,
         };
         if let Err(error) = &result {
@@ -141,6 +151,13 @@ impl Authority {
             tracing::warn!(error, "failed to store or rotate the cluster CA, will retry");
         }
         result.is_ok()
+    }
+
+    /// Returns the digest to store for a new secret of the cluster. It is empty, so that only issued tokens admit
+    /// nodes, unless a master of the previous release may still hand out the secret.
+    pub(super) fn admitting_digest(&self, token: &JoinToken) -> String {
+        let issues_tokens = self.store.read(|state| state.supports(Gate::ClosedByDefault));
+        if issues_tokens { String::new() } else { token.secret_sha256() }
     }
 
     /// Creates a join token with a new secret, and an encrypted copy for the state.
@@ -161,7 +178,7 @@ impl Authority {
     /// Same as [`Authority::new_token`], or the proposal fails.
     pub async fn rotate_token(&self) -> Result<JoinToken, ClusterKeysError> {
         let (token, sealed) = self.new_token().await?;
-        let join_secret_sha256 = token.secret_sha256();
+        let join_secret_sha256 = self.admitting_digest(&token);
         let command = Command::RotateToken { join_secret_sha256, sealed: Some(sealed) };
         self.propose.propose(command).await?;
         tracing::info!("join token rotated");

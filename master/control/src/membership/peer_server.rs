@@ -42,7 +42,10 @@ impl PeerServer {
     /// Serves one master's link until it closes.
     pub async fn serve(self: Arc<Self>, link: Link, stop: CancellationToken) {
         let Some(peer) = link.peer.as_ref().map(|peer| peer.node_id.clone()) else { return };
-        if self.role(&peer) == Some(NodeRole::Agent) {
+        // A master that has just joined has no state yet, so the certificate counts too.
+        if self.role(&peer) == Some(NodeRole::Agent)
+            || link.peer.as_ref().is_some_and(|peer| !peer.is_master())
+        {
             tracing::warn!(node_id = %peer, "rejected an agent that connected as a master");
             link.connection.close(1u32.into(), b"this node is no master of the cluster");
             return;

@@ -184,7 +184,8 @@ impl Provisional {
 fn has_user_data(state: &State) -> bool {
     !(state.apps.is_empty()
         && state.groups.is_empty()
-        && state.secrets.is_empty()
+        && state.users.is_empty()
+        && state.secrets.keys().all(|name| bramble_protocol::is_cluster_secret(name))
         && state.callbacks.is_empty()
         && state.agent_settings.is_empty())
 }

@@ -78,7 +78,7 @@ impl Authority {
             retired_cas,
             ca_certificate: ca.certificate().to_vec(),
             ca_key: new_key.seal(AUTHORITY, &ca.private_key())?,
-            join_secret_sha256: token.secret_sha256(),
+            join_secret_sha256: self.admitting_digest(&token),
             join_token: new_key.seal(JOIN_TOKEN, &text)?,
         };
         self.propose.propose(Command::ReplaceKeys { keys: Box::new(keys) }).await?;

@@ -7,7 +7,7 @@ texts! {
     backup_hint: "A single passphrase-encrypted file with all definitions, secrets and keys. Images and volume data are not included.", "모든 정의, 시크릿, 키를 암호 구문으로 암호화한 파일 하나입니다. 이미지와 볼륨 데이터는 들어 있지 않습니다.", "一个文件，包含全部定义、机密和密钥，并用口令加密。不包含镜像和卷数据。", "すべての定義、シークレット、鍵をパスフレーズで暗号化した1つのファイルです。イメージとボリュームのデータは含まれません。";
     browser_session: "Browser session", "브라우저 세션", "浏览器会话", "ブラウザーのセッション";
     change_password: "Change password", "비밀번호 변경", "修改密码", "パスワードを変更";
-    code_hint: "Enter the password or code that you chose when you flashed the node. Otherwise, a node image shows a code on its screen and in status.txt on its SD card. On other nodes, create the first user as root: bramble user create NAME admin", "노드를 플래시할 때 정한 비밀번호나 코드를 입력하세요. 없다면 이미지로 시작한 노드는 화면과 카드의 status.txt에 표시합니다. 그 밖의 노드에서는 root로 첫 사용자를 추가하세요: bramble user create NAME admin", "请输入烧录节点时设置的密码或验证码。否则，由镜像启动的节点会在屏幕上和存储卡的 status.txt 中显示它。在其他节点上，请以 root 添加第一个用户：bramble user create NAME admin", "書き込み時に設定したパスワードまたはコードを入力します。設定していない場合、イメージから起動したノードは、画面とカードの status.txt に表示します。それ以外では、root で最初のユーザーを追加します: bramble user create NAME admin";
+    code_hint: "Enter the password or code that you chose when you flashed the node. Otherwise, bramble up prints a code in its terminal, and a node image shows it on its screen and in status.txt on its SD card. Or create the first user as root on a master: bramble user create NAME admin", "노드를 플래시할 때 정한 비밀번호나 코드를 입력하세요. 없다면 bramble up이 터미널에 코드를 출력하고, 이미지로 시작한 노드는 화면과 카드의 status.txt에 표시합니다. 또는 마스터에서 root로 첫 사용자를 추가하세요: bramble user create NAME admin", "请输入烧录节点时设置的密码或验证码。否则，bramble up 会在终端中输出验证码，由镜像启动的节点会在屏幕上和存储卡的 status.txt 中显示它。也可以在主节点上以 root 添加第一个用户：bramble user create NAME admin", "書き込み時に設定したパスワードまたはコードを入力します。設定していない場合、bramble up がターミナルにコードを表示し、イメージから起動したノードは画面とカードの status.txt に表示します。または、マスターで root として最初のユーザーを追加します: bramble user create NAME admin";
     code_label: "Setup code", "코드", "验证码", "コード";
     confirm_delete_user: "The user's tokens and sessions end. Their apps keep running.", "사용자의 토큰과 세션이 종료됩니다. 앱은 계속 실행됩니다.", "该用户的令牌和会话将失效，其应用继续运行。", "ユーザーのトークンとセッションは無効になります。アプリは実行を続けます。";
     confirm_remove_role: "The user keeps their roles in other groups.", "다른 그룹의 역할은 유지됩니다.", "该用户在其他组中的角色保持不变。", "他のグループでのロールは維持されます。";
@@ -18,6 +18,8 @@ texts! {
     days: "Expires in (days)", "일수", "天数", "日数";
     download_backup: "Download backup", "백업 내려받기", "下载备份", "バックアップをダウンロード";
     expires: "Expires", "만료", "过期时间", "有効期限";
+    never_expires: "Never expires", "만료되지 않음", "永不过期", "無期限";
+    this_session: "This session", "현재 세션", "当前会话", "現在のセッション";
     first_user: "Create the first user", "첫 사용자 추가", "添加第一个用户", "最初のユーザーを追加";
     first_user_exists: "The first user has already been created. Log in instead.", "첫 사용자는 이미 만들어졌습니다. 로그인하세요.", "第一个用户已创建，请直接登录。", "最初のユーザーはすでに作成されています。ログインしてください。";
     group: "Group", "그룹", "组", "グループ";
@@ -28,7 +30,7 @@ texts! {
     log_in: "Log in", "로그인", "登录", "ログイン";
     masters: "Masters", "마스터", "主节点", "マスター";
     new_password: "New password", "새 비밀번호", "新密码", "新しいパスワード";
-    no_user_yet: "No users yet? Run as root on a node:", "아직 사용자가 없나요? 노드에서 root로 실행하세요:", "还没有用户？请在节点上以 root 运行：", "ユーザーがまだない場合は、ノードで root として実行します:";
+    no_user_yet: "No users yet? Run as root on a master:", "아직 사용자가 없나요? 마스터에서 root로 실행하세요:", "还没有用户？请在主节点上以 root 运行：", "ユーザーがまだない場合は、マスターで root として実行します:";
     no_users: "No users yet", "아직 사용자가 없습니다", "还没有用户", "ユーザーはまだいません";
     no_users_hint: "Add an administrator to log in from other computers.", "다른 컴퓨터에서 로그인하려면 관리자를 추가하세요.", "添加管理员后即可从其他计算机登录。", "他のコンピューターからログインするには管理者を追加してください。";
     passphrase: "Passphrase", "암호 구문", "口令", "パスフレーズ";

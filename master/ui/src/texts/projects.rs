@@ -39,5 +39,6 @@ texts! {
     services: "Services", "서비스", "服务", "サービス";
     update_images: "Update images", "이미지 업데이트", "更新镜像", "イメージを更新";
     variables: "Variables", "변수", "变量", "変数";
+    show_values: "Show values", "값 표시", "显示值", "値を表示";
     variables_hint: "Values for ${NAME} in the Compose file.", "Compose 파일의 ${NAME}에 사용할 값입니다.", "Compose 文件中 ${NAME} 的值。", "Compose ファイルの ${NAME} に使う値です。";
 }

@@ -17,6 +17,14 @@ texts! {
     file_systems: "File systems", "파일 시스템", "文件系统", "ファイルシステム";
     format_and_mount: "Format and mount", "포맷 후 마운트", "格式化并挂载", "フォーマットしてマウント";
     install_here: "Install the system here", "여기에 시스템 설치", "将系统安装到此处", "ここにシステムをインストール";
+    add_agent: "Add an agent", "에이전트 추가", "添加代理", "エージェントを追加";
+    add_agent_hint: "An agent runs apps, and cannot manage the cluster. This token admits agents for 24 hours.", "에이전트는 앱을 실행하며 클러스터를 관리할 수 없습니다. 이 토큰은 24시간 동안 에이전트를 허용합니다.", "代理运行应用，但无法管理集群。此令牌在 24 小时内允许代理加入。", "エージェントはアプリを実行しますが、クラスターは管理できません。このトークンは 24 時間、エージェントの参加を許可します。";
+    add_master: "Add a master", "마스터 추가", "添加主节点", "マスターを追加";
+    add_master_hint: "A master runs apps and has all keys of the cluster. With three masters, one can fail. This token admits masters for 24 hours.", "마스터는 앱을 실행하며 클러스터의 모든 키를 가집니다. 마스터가 셋이면 하나가 고장 나도 됩니다. 이 토큰은 24시간 동안 마스터를 허용합니다.", "主节点运行应用并持有集群的所有密钥。有三个主节点时，可容忍一个故障。此令牌在 24 小时内允许主节点加入。", "マスターはアプリを実行し、クラスターのすべての鍵を保持します。3 台あれば 1 台の故障に耐えられます。このトークンは 24 時間、マスターの参加を許可します。";
+    agent_role: "Agent", "에이전트", "代理", "エージェント";
+    lasting_token: "Token for flashing", "플래시용 토큰", "用于烧录的令牌", "書き込み用トークン";
+    lasting_token_hint: "For SD cards that boot later. The token admits nodes until you rotate the tokens.", "나중에 부팅할 SD 카드용입니다. 토큰을 교체할 때까지 노드를 허용합니다.", "用于稍后启动的 SD 卡。在轮换令牌之前，此令牌一直允许节点加入。", "後で起動する SD カード用です。トークンをローテーションするまでノードの参加を許可します。";
+    master_role: "Master", "마스터", "主节点", "マスター";
     join_cloud_init_hint: "With Raspberry Pi OS or Ubuntu, copy this file to the boot partition before the first boot. For a cloud VM, use it as user data.", "Raspberry Pi OS나 Ubuntu에서는 첫 부팅 전에 이 파일을 부트 파티션에 복사하세요. 클라우드 VM에서는 사용자 데이터로 사용하세요.", "使用 Raspberry Pi OS 或 Ubuntu 时，请在首次启动前将此文件复制到启动分区。对于云虚拟机，请将其用作用户数据。", "Raspberry Pi OS や Ubuntu では、初回起動の前にこのファイルをブートパーティションにコピーします。クラウド VM ではユーザーデータとして使用します。";
     join_settings_hint: "With a node image, add this line to the top of bramble.toml on the card before the first boot:", "노드 이미지에서는 첫 부팅 전에 카드의 bramble.toml 맨 위에 이 줄을 추가하세요:", "使用节点镜像时，请在首次启动前将此行添加到存储卡上 bramble.toml 的开头：", "ノードイメージでは、初回起動の前にカードの bramble.toml の先頭にこの行を追加します:";
     mount_disk: "Mount", "마운트", "挂载", "マウント";

@@ -30,7 +30,7 @@ pub(crate) fn view(context: &Context<'_>) -> Option<View> {
         "invalidId": t.invalid_id("{id}"), "missingId": t.missing_id(),
             "missingImage": t.missing_image(),
         "overwrite": t.confirm_overwrite(), "save": t.save(), "fix": t.fix_errors(),
-            "unchanged": t.no_difference(),
+            "unchanged": t.no_difference(), "duplicate": t.duplicate_name(),
     });
     let content = html! {
         div.stack {
@@ -43,7 +43,7 @@ pub(crate) fn view(context: &Context<'_>) -> Option<View> {
             }
         }
         // The script shows the form, because it would miss earlier input.
-        form #editor .split hidden autocomplete="off" novalidate data-edited=[id] data-pod[edited.is_some_and(|app| app.is_pod())] data-texts=(texts) {
+        form #editor .split hidden autocomplete="off" novalidate data-edited=[id] data-private[!request.may(Role::Deploy, "/")] data-pod[edited.is_some_and(|app| app.is_pod())] data-texts=(texts) {
             div.stack {
                 div #notes .banner.warn hidden { b { (t.import_notes()) } ul lang="en" {} }
                 div.card.list.as-form {

@@ -1,12 +1,15 @@
 //! The list of nodes.
 
 use crate::components::{
-    Action, Amount, Form, Header, Input, Table, Tone, badge, dialog, menu, opener, paginate, part,
+    Action, Amount, Form, Header, Input, Select, Table, Tone, badge, dialog, menu, opener,
+    paginate, part_on_request,
 };
 use crate::context::{Context, View};
 use crate::links;
 use bramble_core::model::{Agent, AgentId, NodeId, NodeRole, Resources, Role};
+use bramble_protocol::native::NEVER_EXPIRES;
 use bramble_protocol::operations as op;
+use bramble_protocol::operations::Operation;
 use maud::{Markup, html};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -61,6 +64,9 @@ pub(super) fn loads<'a>(context: &Context<'a>) -> BTreeMap<&'a AgentId, Load> {
     context.state.agents.iter().map(load).collect()
 }
 
+/// The smallest number of masters of which one can fail.
+const MASTERS_PROPOSED: usize = 3;
+
 pub(crate) fn view(context: &Context<'_>) -> View {
     let (t, loads, agents) = (context.t, loads(context), context.nodes());
     let (shown, pages) = paginate(context.request, &agents);
@@ -109,7 +115,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
     )
 }
 
-/// The script loads the join token only when this dialog opens.
+/// The script requests a join token only when one of these dialogs opens. The first proposes a role.
 pub(super) fn join_dialog(context: &Context<'_>) -> Markup {
     let t = context.t;
     let token = Form {
@@ -121,18 +127,35 @@ pub(super) fn join_dialog(context: &Context<'_>) -> Markup {
         )
     };
     let fields = html! { p { (t.restricted_agent_hint()) } (Input::new(t.public_address(), "address").example("vps.example.com")) };
-    let trusted = dialog(
-        "join",
-        t.add_node(),
-        html! {
-            (part("/ui/part/join", 0, html! { p.muted { (t.loading()) } }))
-            div.row.spread {
+    let body = serde_json::json!({"role": "{role}", "ttl": NEVER_EXPIRES});
+    let lasting = Form {
+        result: Some("token"),
+        submit: t.create_token(),
+        ..Form::new(t.lasting_token(), op::CreateJoinToken::new(), body)
+    };
+    let masters = context.state.nodes.values().filter(|node| node.role != NodeRole::Agent).count();
+    let proposes_agent = masters >= MASTERS_PROPOSED;
+    let title = |is_agent| if is_agent { t.add_agent() } else { t.add_master() };
+    let instructions =
+        |is_agent| part_on_request(&op::UiJoin::new().agent(is_agent).route().uri, t.loading());
+    let close = html! { button.button type="button" data-close autofocus { (t.close()) } };
+    let mut roles = [("master", t.master_role()), ("agent", t.agent_role())];
+    roles.rotate_left(proposes_agent.into());
+    let dialogs = html! {
+        (dialog("join", title(proposes_agent), html! {
+            div.row {
+                (opener("join-other", "button", title(!proposes_agent), &Value::Null))
                 (opener("agent-token", "button", t.restricted_agent(), &Value::Null))
-                button.button type="button" data-close autofocus { (t.close()) }
             }
-        },
-    );
-    html! { (trusted) (token.dialog(t, "agent-token", fields)) }
+            (instructions(proposes_agent))
+            div.row.spread { (opener("lasting-token", "button", t.lasting_token(), &Value::Null)) (close) }
+        }))
+        (dialog("join-other", title(!proposes_agent), html! { (instructions(!proposes_agent)) div.row.end { (close) } }))
+        (lasting.dialog(t, "lasting-token", html! {
+            p { (t.lasting_token_hint()) } (Select { label: t.role(), name: "role", options: &roles })
+        }))
+    };
+    html! { (dialogs) (token.dialog(t, "agent-token", fields)) }
 }
 
 pub(super) fn status(context: &Context<'_>, agent: &Agent) -> Markup {

@@ -1,7 +1,7 @@
 //! The editor of a Compose project's files and variables. `project.js` loads and submits them.
 
 use super::editor::{heading, rows};
-use crate::components::{Header, Input, dialog, icon};
+use crate::components::{Header, Input, checkbox, dialog, icon};
 use crate::context::{Context, View};
 use crate::links;
 use bramble_core::model::Role;
@@ -40,8 +40,8 @@ pub(crate) fn view(context: &Context<'_>, name: &str) -> Option<View> {
                     }
                     section { (rows(t, "variables", heading(t.variables(), t.variables_hint()), t.add_variable(), html! {
                         (Input::required(t.name(), "name").example("DB_PASSWORD"))
-                        (Input::new(t.value(), "value"))
-                    })) }
+                        (Input { kind: "password", autocomplete: "off", ..Input::new(t.value(), "value") })
+                    })) (checkbox(t.show_values(), "show-values")) }
                     section { (rows(t, "files", heading(t.project_files(), t.project_files_hint()), t.add_file(), html! {
                         (Input::required(t.file_name(), "name").example("nginx.conf"))
                         (Input { kind: "textarea", wide: true, ..Input::new(t.file_content(), "value") })

@@ -2,7 +2,8 @@
 
 use super::setting_tables;
 use crate::components::{
-    Action, Form, Header, Input, Select, Table, empty, menu, opener, part, section, template, time,
+    Action, Form, Header, Input, Select, Table, checkbox, empty, menu, opener, part, section,
+    template, time,
 };
 use crate::context::{Context, View};
 use crate::links;
@@ -59,7 +60,8 @@ fn account(context: &Context<'_>, name: &str) -> Markup {
         op::ChangeOwnPassword::new(),
         json!({"password": "{password}", "currentPassword": "{current}"}),
     );
-    let body = json!({"days": "{+days}", "currentPassword": "{current}"});
+    let body =
+        json!({"days": "{+days}", "permanent": "{?permanent}", "currentPassword": "{current}"});
     let token = Form {
         result: Some("token"),
         ..Form::new(t.create_token(), template(op::CreateOwnToken::new("{token}")), body)
@@ -71,7 +73,8 @@ fn account(context: &Context<'_>, name: &str) -> Markup {
             (Input { required: true, ..current }) (Input::new_password(t.new_password(), "password"))
         }))
         (token.dialog(t, "token", html! {
-            (Input::required(t.name(), "token").example("ci")) (Input::number(t.days(), "days"))
+            (Input::required(t.name(), "token").example("ci")) (Input::number(t.days(), "days").example("90"))
+            (checkbox(t.never_expires(), "permanent"))
             (Input { hint: t.token_hint(), ..current })
         }))
     } };
@@ -80,7 +83,8 @@ fn account(context: &Context<'_>, name: &str) -> Markup {
     for (name, token) in context.state.users.get(owner).iter().flat_map(|user| &user.tokens) {
         table.row(name, [
             html! {
-                (name) @if name.starts_with("page-") { " " span.badge.off { (t.browser_session()) } }
+                (name) @if context.request.session == Some(name) { " " span.badge.ok { (t.this_session()) } }
+                @else if name.starts_with("page-") { " " span.badge.off { (t.browser_session()) } }
             },
             time::ago(token.created_at),
             token.expires_at.map_or_else(|| html! { (t.never()) }, time::until),

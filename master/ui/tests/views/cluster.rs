@@ -223,7 +223,18 @@ impl Sample {
             now: NOW,
         };
         let user = Some(("joe", &permissions));
-        bramble_ui::render(snapshot, Request { path, query: &query, host: "pi-1", language, user })
+        bramble_ui::render(
+            snapshot,
+            Request {
+                path,
+                query: &query,
+                host: "pi-1",
+                language,
+                user,
+                needs_setup: false,
+                session: None,
+            },
+        )
     }
 
     /// Renders a URL in English, for an administrator.

@@ -59,7 +59,7 @@ fn user_text_is_escaped_in_every_view_and_language() {
             assert!(!html.contains("<script>"));
             assert_eq!(html.contains("name=\"code\""), first);
         }
-        assert!(!bramble_ui::continue_to_https(language, HOSTILE, true).contains("<script>"));
+        assert!(!bramble_ui::continue_to_https(language, HOSTILE).contains("<script>"));
     }
 }
 

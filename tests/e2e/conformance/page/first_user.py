@@ -5,7 +5,7 @@ usage: first_user.py URL     URL is the node's plain HTTP address on its network
 
 import sys
 
-from browser import browser, button, fill, link, title, usable, watched
+from browser import browser, button, fill, title, usable, watched
 from playwright.sync_api import Page, expect
 
 USER = {"Username": "ann", "Password": "ann-password"}
@@ -21,28 +21,18 @@ def main() -> None:
     secure_url = url.replace("http://", "https://")
     with browser() as one:
         context = one.new_context(locale="en-US", ignore_https_errors=True)
-        early, page, duplicate = (watched(context.new_page()) for _ in range(3))
-        # This tab shows a login form from the time before the node serves HTTPS.
-        early.goto(url)
-        expect(early.get_by_text("No users yet?")).to_be_visible()
-
-        code = context.request.post("http://localhost:8080/v1/bramble/first-user").json()["code"]
+        page, duplicate = (watched(context.new_page()) for _ in range(2))
         for tab in (page, duplicate):
             tab.goto(url)
-            fill(tab, {"Setup code": code, **USER})
+            assert tab.url.startswith(secure_url), tab.url
+            fill(tab, {"Setup code": "chosen-setup-code", **USER})
         button(page, "Create user").click()
         expect(page.get_by_role("status")).to_have_text("The user was created.")
-        expect(page.get_by_text("issues its own certificate")).to_be_visible()
-        usable(page, "the link to HTTPS")
+        usable(page, "the login form")
 
         button(duplicate, "Create user").click()
         expect(duplicate.get_by_role("alert")).to_contain_text("already been created")
 
-        log_in(early)
-        expect(link(early, "Continue")).to_have_attribute("href", f"{secure_url}/ui/")
-
-        context.clear_cookies()
-        link(page, "Continue").click()
         expect(title(page)).to_have_text("Log in")
         log_in(page)
         expect(page.get_by_text("Run your first app")).to_be_visible()

@@ -4,7 +4,7 @@ import re
 import sys
 import tarfile
 
-from browser import browser, fill, go, link, row, usable, watched
+from browser import browser, button, fill, go, link, row, usable, watched
 from playwright.sync_api import expect
 
 
@@ -12,6 +12,8 @@ def main() -> None:
     with browser() as one:
         page = watched(one.new_context(locale="en-US").new_page())
         page.goto(sys.argv[1])
+        fill(page, {"Username": "ann", "Password": "ann-password"})
+        button(page, "Log in").click()
         expect(page.locator(".alert.bad", has_text="The backup failed")).to_be_visible()
         go(page, "Events")
         events = page.locator(".events li")

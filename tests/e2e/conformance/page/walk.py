@@ -44,7 +44,23 @@ DROP = """(name) => {
 
 
 def get(page: Page, path: str) -> dict:
-    return page.request.get(page.url.partition("/ui")[0] + path).json()
+    return page.request.get(page.url.partition("/ui")[0] + "/ui/api" + path).json()
+
+
+def first_administrator(page: Page, url: str) -> None:
+    """A browser on the node manages apps at once, and everything else after the setup."""
+    expect(page.get_by_text("Run your first app")).to_be_visible()
+    expect(button(page, "Add node")).to_have_count(0)
+    page.goto(f"{url}/ui/login?setup=true")
+    fill(page, {"Setup code": HOSTILE, "Username": "ann", "Password": HOSTILE})
+    button(page, "Create user").click()
+    expect(page.get_by_role("alert")).to_have_text("Incorrect setup code.")
+    usable(page, "the first-run setup")
+    fill(page, {"Setup code": "chosen-setup-code", "Password": HOSTILE})
+    button(page, "Create user").click()
+    expect(title(page)).to_have_text("Log in")
+    fill(page, {"Username": "ann", "Password": HOSTILE})
+    button(page, "Log in").click()
 
 
 def empty_cluster(page: Page) -> None:
@@ -194,7 +210,7 @@ def edit_and_roll_back(page: Page) -> None:
 
 def preserves_fields(page: Page, url: str) -> None:
     """Editing one field leaves the others unchanged, including values that a one-line input cannot show."""
-    assert page.request.post(f"{url}/v2/apps", data=SPECIAL).ok
+    assert page.request.post(f"{url}/ui/api/v2/apps", data=SPECIAL).ok
     page.goto(f"{url}/ui/create?of=/special")
     text = page.locator("[name='@json']")
     expect(text).to_have_value(re.compile("BEGIN"))
@@ -229,20 +245,21 @@ def failures(page: Page, url: str) -> None:
     page.get_by_label("Language").select_option("ko")
     expect(page.locator(".alert", has_text="/crash")).to_contain_text("종료 코드 3")
     page.get_by_label("언어").select_option("en")
-    assert page.request.post(f"{url}/v2/apps", data={"id": "/big", "cmd": "true", "cpus": 999}).ok
+    assert page.request.post(f"{url}/ui/api/v2/apps", data={"id": "/big", "cmd": "true", "cpus": 999}).ok
     go(page, "Deployments")
     usable(page, "deployments")
     button(page.locator("section", has_text="/big"), "Roll back…").click()
     confirm(page, "are deleted")
     expect(page.locator("section", has_text="/big")).to_have_count(0)
-    assert page.request.delete(f"{url}/v2/apps/crash?force=true").ok
+    assert page.request.delete(f"{url}/ui/api/v2/apps/crash?force=true").ok
 
 
 def canary(page: Page, url: str) -> None:
     app = {"id": "/canary", "labels": {"BRAMBLE_CANARY": "1", "BRAMBLE_READY_AFTER": "0s"}, "instances": 2,
            "cpus": 0.1, "mem": 16}
     for seconds, decision in ((1000, ""), (2000, "Withdraw…"), (3000, "Promote")):
-        assert page.request.put(f"{url}/v2/apps/canary", data=app | {"cmd": f"exec sleep {seconds}"}).ok
+        changed = app | {"cmd": f"exec sleep {seconds}"}
+        assert page.request.put(f"{url}/ui/api/v2/apps/canary", data=changed).ok
         page.goto(f"{url}/ui/apps/canary")
         if decision:
             button(page, decision).click()
@@ -412,19 +429,10 @@ def a_node(page: Page) -> None:
 
 
 def users(page: Page, url: str) -> None:
-    code = page.request.post(f"{url}/v1/bramble/first-user").json()["code"]
-    page.goto(f"{url}/ui/login")
-    fill(page, {"Setup code": HOSTILE, "Username": "ann", "Password": HOSTILE})
-    button(page, "Create user").click()
-    expect(page.get_by_role("alert")).to_have_text("Incorrect setup code.")
-    usable(page, "the first-run setup")
-    fill(page, {"Setup code": code, "Password": HOSTILE})
-    button(page, "Create user").click()
-    expect(title(page)).to_have_text("Log in")
     page.goto(f"{url}/ui/settings")
     button(page, "Add user").click()
     submit(page, {"Username": "joe", "New password": HOSTILE, "Role": "Administrator"}, "Add user")
-    choose(row(page, "ann"), "Reset password…")
+    choose(row(page, "joe"), "Reset password…")
     submit(page, {"New password": "other-password"}, "Reset password")
     choose(row(page, "joe"), "Set role…")
     submit(page, {"Role": "Viewer"}, "Set role")
@@ -442,6 +450,20 @@ def users(page: Page, url: str) -> None:
     with page.expect_download() as backup:
         button(page, "Download backup").click()
     assert backup.value.path().stat().st_size > 1000
+
+
+def a_groups_user(page: Page, url: str) -> None:
+    """The default form needs no grant."""
+    user = {"password": "sam-password", "rights": {"/team": "deploy"}}
+    assert page.request.put(f"{url}/ui/api/v1/bramble/users/sam", data=user).ok
+    assert page.context.browser
+    own = watched(page.context.browser.new_context(locale="en-US").new_page())
+    own.goto(url)
+    fill(own, {"Username": "sam", "Password": "sam-password"})
+    button(own, "Log in").click()
+    create(own, "/team/web", "redis", "sleep 1000")
+    expect(instances(own).get_by_text("Running")).to_have_count(1)
+    own.close()
 
 
 def scheduled_backups(page: Page) -> None:
@@ -487,8 +509,9 @@ def node_settings(page: Page) -> None:
 def main() -> None:
     url, archive = sys.argv[1:3]
     with browser() as one:
-        page = watched(one.new_context(locale="en-US").new_page())
+        page = watched(one.new_context(locale="en-US", extra_http_headers={"Origin": url}).new_page())
         page.goto(f"{url}/")
+        first_administrator(page, url)
         empty_cluster(page)
         images(page, archive)
         secrets_and_networks(page)
@@ -508,6 +531,7 @@ def main() -> None:
         scheduled_backups(page)
         registries(page)
         node_settings(page)
+        a_groups_user(page, url)
 
 
 main()

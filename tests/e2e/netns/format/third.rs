@@ -58,7 +58,7 @@ pub fn populate(cluster: &Cluster, files: &Path) {
     node.replicated("ledger");
 
     let info = json!({"name": FRAMEWORK, "role": FRAMEWORK, "failover_timeout": 3_000_000_000u64});
-    let mut scheduler = Scheduler::subscribe(node, info);
+    let mut scheduler = Scheduler::subscribe_at_socket(node, info);
     let offer = scheduler.offers().remove(0);
     scheduler.launch(&offer, &[shell_task(&offer, "unacknowledged", "true", 0.1)]);
     scheduler.until("unacknowledged", "TASK_RUNNING");
@@ -82,7 +82,7 @@ pub fn check_tasks(cluster: &Cluster, files: &Path) {
     let node = cluster.lab.node(0);
     let id = &framework(node)["id"];
     let info = json!({"id": {"value": id}, "name": FRAMEWORK, "role": FRAMEWORK});
-    Scheduler::subscribe(node, info).until("unacknowledged", "TASK_FINISHED");
+    Scheduler::subscribe_at_socket(node, info).until("unacknowledged", "TASK_FINISHED");
 
     // The image is for x86_64 only.
     if cfg!(target_arch = "x86_64") {

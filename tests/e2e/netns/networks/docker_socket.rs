@@ -63,9 +63,13 @@ fn docker_clients_and_traefik_see_the_whole_cluster() {
     wait_routed(&cluster);
 
     let mut events = Command::new(&cli);
-    events.args(["-H", &socket_url(cluster.lab.node(1))]);
+    events.args(["-H", &socket_url(master)]);
     events.args("events -f label=bramble.app=/shop/web --format {{.Action}}".split(' '));
     let mut events = Process::spawn(events);
+    // An agent gets the cluster's containers only while one of its tasks mounts the socket.
+    let without_task =
+        Command::new(&cli).args(["-H", &socket_url(cluster.lab.node(1)), "ps"]).output().unwrap();
+    assert!(!without_task.status.success(), "{without_task:?}");
     let url = socket_url(cluster.lab.node(2));
     let docker = |arguments: &str| {
         let mut command = Command::new(&cli);
@@ -118,7 +122,9 @@ fn docker_clients_and_traefik_see_the_whole_cluster() {
     assert_eq!([events.line(), events.line()], ["die", "destroy"]);
     cluster.lab.node(0).succeeds(&["stop", "shop/proxy"]);
     cluster.wait_for("the exit code of SIGKILL", || {
-        succeed(docker("ps -a")).contains("Exited (137)").then_some(())
+        let mut on_master = Command::new(&cli);
+        on_master.args(["-H", &socket_url(cluster.lab.node(0)), "ps", "-a"]);
+        succeed(on_master).contains("Exited (137)").then_some(())
     });
 }
 

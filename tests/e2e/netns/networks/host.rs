@@ -93,13 +93,7 @@ fn a_public_master_follows_the_leader_to_its_routers_new_address() {
         {
             return Some(());
         }
-        cluster
-            .lab
-            .node(0)
-            .inside("curl")
-            .args(["-s", "-X", "DELETE", "localhost:8080/v2/leader"])
-            .output()
-            .ok()?;
+        cluster.lab.node(0).try_api("DELETE", "/v2/leader", None)?;
         None
     });
     cluster.lab.readdress(1);

@@ -1,4 +1,4 @@
-//! Uses a restricted agent's identity to send each kind of message about the app `/payroll` of another node.
+//! Uses an agent's identity to send each kind of message about the app `/payroll` of another node.
 
 use crate::netns::cluster::Cluster;
 use bramble_core::model::{
@@ -10,35 +10,56 @@ use bramble_net::{
 use bramble_protocol::kv::{KvQuery, KvRequest, KvResponse};
 use bramble_protocol::message::{HeldImage, PullClaim, StreamRequest, ToAgent, ToMaster};
 use bramble_protocol::peer::{PeerReply, PeerRequest};
+use bramble_protocol::volume::{TransferOffer, TransferRequest};
 use bramble_tests::Node;
 use serde_json::{from_value, json};
 
 const IMAGE: &str = "docker.io/library/payroll:latest";
 
-pub async fn run(cluster: &Cluster) {
+pub async fn run(cluster: &Cluster, is_restricted: bool) {
     let identity =
         Identity::load(&cluster.lab.node(1).data_dir().join("identity")).unwrap().unwrap();
     let (master, address) =
         (cluster.lab.node(0), format!("{}:7443", cluster.lab.address(0)).parse().unwrap());
     let endpoint = Endpoint::bind(([0, 0, 0, 0], 0).into(), Some(identity.clone())).unwrap();
     let connect = async |alpn| endpoint.connect(address, alpn, None).await.unwrap();
-    session(master, connect(Alpn::Agent), identity.key.node_id().as_str()).await;
+    session(master, connect(Alpn::Agent), identity.key.node_id().as_str(), is_restricted).await;
 
     let digest = master.get("/v1/bramble/images")[0]["digest"].as_str().unwrap().into();
     let link = connect(Alpn::Peer).await;
-    for request in [
-        PeerRequest::Image { reference: IMAGE.into() },
-        PeerRequest::Blob { digest, offset: 0 },
-        PeerRequest::Node(StreamRequest::ListImages),
-        PeerRequest::NewLeader,
-    ] {
+    let task_id = TaskId::new(master.running("payroll", 1)[0]["id"].as_str().unwrap());
+    let exec = StreamRequest::Exec {
+        task_id,
+        command: vec!["true".into()],
+        tty: false,
+        rows: 0,
+        columns: 0,
+        bulk: false,
+        options: <_>::default(),
+    };
+    let remove = StreamRequest::RemoveImages { references: vec![IMAGE.into()] };
+    let mut requests = Vec::from([exec, remove, StreamRequest::ListImages].map(PeerRequest::Node));
+    // An ordinary agent may be given any app, so it can fetch any image.
+    if is_restricted {
+        requests.push(PeerRequest::Image { reference: IMAGE.into() });
+        requests.push(PeerRequest::Blob { digest, offset: 0 });
+        requests.push(PeerRequest::NewLeader);
+    }
+    let refusal = if is_restricted { PeerReply::NotFound } else { PeerReply::NotUnderstood };
+    for request in requests {
         let (mut send, mut receive) = link.connection.open_bi().await.unwrap();
         write_frame(&mut send, &request).await.unwrap();
-        assert_eq!(
-            read_frame(&mut receive).await.unwrap(),
-            Some(PeerReply::NotFound),
-            "{request:?}"
-        );
+        assert_eq!(read_frame(&mut receive).await.unwrap().as_ref(), Some(&refusal), "{request:?}");
+    }
+    if !is_restricted {
+        let volume = master.get("/v1/bramble/volumes/payroll?usage=false");
+        let id = VolumeId::new(volume["id"].as_str().unwrap());
+        let (mut send, mut receive) = link.connection.open_bi().await.unwrap();
+        write_frame(&mut send, &PeerRequest::Volume(TransferRequest { id, epoch: 1 }))
+            .await
+            .unwrap();
+        let offer: Option<TransferOffer> = read_frame(&mut receive).await.unwrap();
+        assert!(matches!(offer, Some(Err(_))), "{offer:?}");
     }
 
     let (mut send, mut receive) = connect(Alpn::Kv).await.connection.open_bi().await.unwrap();
@@ -50,7 +71,7 @@ pub async fn run(cluster: &Cluster) {
     .await
     .unwrap();
     let response: Option<KvResponse> = read_frame(&mut receive).await.unwrap();
-    assert!(format!("{response:?}").contains("restricted agent"), "{response:?}");
+    assert!(format!("{response:?}").contains("only the key spaces of its tasks"), "{response:?}");
 
     let is_refused = async |alpn| {
         if let Ok(link) = endpoint.connect(address, alpn, None).await {
@@ -58,22 +79,29 @@ pub async fn run(cluster: &Cluster) {
         }
     };
     is_refused(Alpn::Raft).await;
-    // The master knows this key, but not as that of a trusted node.
+    // The master knows this key, but not as that of a more trusted node.
     let (own_ca, key) = (ClusterCa::generate("own").unwrap(), identity.key.clone());
-    for role in [NodeRole::Agent, NodeRole::Full] {
+    for role in is_restricted.then_some(NodeRole::Agent).into_iter().chain([NodeRole::Full]) {
         let certificate = own_ca.issue(key.public_key(), &key.node_id(), role).unwrap();
         endpoint.set_identity(Identity { certificate, ..identity.clone() }).unwrap();
         is_refused(Alpn::Api).await;
     }
 }
 
-async fn session(master: &Node, link: impl Future<Output = Link>, own_id: &str) {
+async fn session(
+    master: &Node,
+    link: impl Future<Output = Link>,
+    own_id: &str,
+    is_restricted: bool,
+) {
     let other = master.get("/v1/bramble/agents/master1");
     let task = master.running("payroll", 1)[0]["id"].clone();
     let volume = VolumeId::new(
         master.get("/v1/bramble/volumes/payroll?usage=false")["id"].as_str().unwrap(),
     );
-    let agent = json!({"id": own_id, "name": "master1", "total": Resources::default(), "ports": [], "attributes": {},
+    // An ordinary agent chooses its name, and is disconnected if that is another node's.
+    let name = if is_restricted { "master1" } else { "agent1" };
+    let agent = json!({"id": own_id, "name": name, "total": Resources::default(), "ports": [], "attributes": {},
         "reachable": true, "level": bramble_core::level::LEVEL, "reach": {"host": "master1", "ip": "127.0.0.1"}});
     let offer = json!({"id": "o", "agent_id": other["id"], "hostname": "master1", "free": Resources::default(), "ports": [],
         "attributes": {}, "generation": u64::MAX, "occupied_ports": [9001]});
@@ -125,7 +153,9 @@ async fn session(master: &Node, link: impl Future<Output = Link>, own_id: &str) 
             if matches!(message, ToAgent::Acknowledge(_)) {
                 break;
             }
-            assert!(!format!("{message:?}").contains("payroll"), "{message:?}");
+            // An ordinary agent serves every app's routes.
+            let withheld = if is_restricted { "payroll" } else { "sesame" };
+            assert!(!format!("{message:?}").contains(withheld), "{message:?}");
         }
     }
     assert_eq!(master.get("/v2/apps/payroll/tasks")["tasks"][0]["id"], task);

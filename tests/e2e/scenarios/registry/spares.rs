@@ -12,8 +12,19 @@ fn an_app_moves_without_its_registry_which_has_counted_one_pull() {
     let image = registry.image("speaker:latest");
     push(&node, &speaker("one"), &image, &[]);
     node.succeeds(&["node", "drain", "first"]);
-    // Only one node on a host can use cluster networks, which a Compose project needs.
-    node.succeeds(&["run", "-d", "--name", "web", "--init", "--restart", "always", &image]);
+    // Only one node on a host can use cluster networks.
+    node.succeeds(&[
+        "run",
+        "-d",
+        "--name",
+        "web",
+        "--network",
+        "host",
+        "--init",
+        "--restart",
+        "always",
+        &image,
+    ]);
     says(&node, "web", "one");
     node.succeeds(&["node", "undrain", "first"]);
     eventually("the spare copy", || {

@@ -5,6 +5,7 @@ use crate::faults::Faults;
 use crate::master::MasterHandles;
 use crate::world::{MASTERS, NODES, World};
 use bramble_core::command::Command;
+use bramble_protocol::HTTPS_CA_SECRET;
 use rand::rngs::StdRng;
 use std::time::Duration;
 
@@ -49,10 +50,15 @@ fn verified_rotations(MasterHandles { store, ca, .. }: &MasterHandles) -> Option
         .read(|state| state.cluster.clone())
         .filter(|cluster| !cluster.rotation_due && cluster.ca_key.is_some())?;
     let has_secrets = store.read(|state| {
-let is_intact = |name: &String| matches!(ca.vault.open(state, name), Ok(Some(value)) if value.expose() == name.as_bytes());
-!state.secrets.is_empty() && state.secrets.keys().all(is_intact)
-});
-    let has_token = ca.token().ok()?.secret_sha256() == cluster.join_secret_sha256;
+        let is_intact = |name: &String| {
+            let value = ca.vault.open(state, name).ok().flatten();
+            value.is_some_and(|value| name == HTTPS_CA_SECRET || value.expose() == name.as_bytes())
+        };
+        state.secrets.len() > 1 && state.secrets.keys().all(is_intact)
+    });
+    // After a rotation, only issued tokens admit nodes.
+    let has_token =
+        [ca.token().ok()?.secret_sha256(), String::new()].contains(&cluster.join_secret_sha256);
     let retired = Vec::from_iter(ca.retired_cas().ok()?.iter().map(|ca| ca.certificate().to_vec()));
     (has_secrets && has_token && ca.ca().is_ok() && retired == cluster.previous)
         .then_some(retired.len())

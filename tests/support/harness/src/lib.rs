@@ -3,6 +3,7 @@
 //! Nodes leave nothing on the host: a dropped node stops, removes its resources, and prints any
 //! leftovers. Tests always wait for an observable condition, with a timeout.
 
+mod agent_login;
 mod binary;
 mod disk;
 mod doctor;

@@ -1,5 +1,6 @@
 //! One node: a `bramble up` in a network namespace of its own.
 
+use crate::agent_login::{self, AgentLogin};
 use crate::disk::Disk;
 use crate::leftovers::{Leftovers, kill_namespace_of, kill_processes_under, suspend, sweep};
 use crate::namespace::{anchor, within_network};
@@ -60,6 +61,7 @@ pub struct Node {
     /// Holds the network namespace, even while bramble does not run.
     anchor: Child,
     process: Option<Child>,
+    pub(crate) login: AgentLogin,
     /// Holds the data directory of a node that can boot again.
     disk: Option<Arc<Disk>>,
 }
@@ -138,6 +140,7 @@ impl NodeBuilder {
             timers: TIMERS.into(),
             anchor,
             process: None,
+            login: AgentLogin::default(),
         }
     }
 }
@@ -162,6 +165,15 @@ impl Node {
 
     pub fn run_dir(&self) -> PathBuf {
         self.root.path().join("run")
+    }
+
+    pub fn socket(&self) -> PathBuf {
+        self.run_dir().join("bramble.sock")
+    }
+
+    /// Returns the token with which the test's commands and requests on an agent are an administrator's.
+    pub fn api_token(&self) -> Option<String> {
+        (self.role == "agent").then(|| self.login.ensure(self))?
     }
 
     /// A directory for the test, removed with the node.
@@ -264,6 +276,11 @@ impl Node {
             let path = self.root.path().join(name);
             std::fs::OpenOptions::new().create(true).append(true).open(path).expect("a log opens")
         };
+        if self.role == "agent" {
+            self.login.ensure(self);
+        } else {
+            agent_login::register_master(self.socket());
+        }
         let mut command = self.up_command();
         command.args(arguments).stdout(open("banner")).stderr(open("log"));
         self.process = Some(command.spawn().expect("starts"));
@@ -397,10 +414,13 @@ impl Node {
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = self.inside(&self.program.display().to_string());
         command.arg("--run-dir").arg(self.run_dir()).args(arguments).env_remove("BRAMBLE_URL");
+        if self.api_token().is_some() {
+            command.env("XDG_CONFIG_HOME", AgentLogin::directory(self));
+        }
         command
     }
 
-    /// Calls the API over TCP from inside the node, and panics if there is no response.
+    /// Calls the API at the node's socket, and panics if there is no response.
     pub fn api(&self, method: &str, path: &str, body: Option<&str>) -> Response {
         self.try_api(method, path, body)
             .unwrap_or_else(|| panic!("{method} {path}: no response\n{}", self.log()))

@@ -11,14 +11,14 @@ pub struct Scheduler {
     pub id: String,
     pub stream_id: String,
     /// The network and the URL of the node that it talks to.
-    place: (u32, String),
+    place: (u32, String, Option<String>),
     curl: Child,
     events: Receiver<Value>,
     /// Events that no call of [`Scheduler::event`] has asked for yet.
     skipped: Vec<Value>,
 }
 
-fn curl((network, url): &(u32, String), body: &Value) -> Command {
+fn curl((network, url, token): &(u32, String, Option<String>), body: &Value) -> Command {
     let mut command = Command::new("nsenter");
     command.arg(format!("--net=/proc/{network}/ns/net"));
     command.args([
@@ -31,6 +31,10 @@ fn curl((network, url): &(u32, String), body: &Value) -> Command {
         "-H",
         "Expect:",
     ]);
+    command.args(token.iter().flat_map(|token| ["--oauth2-bearer", token]));
+    let socket = url.strip_prefix("unix:");
+    command.args(socket.iter().flat_map(|path| ["--unix-socket", path]));
+    let url = if socket.is_some() { "http://localhost" } else { url };
     command.args(["-d", &body.to_string(), &format!("{url}/api/v1/scheduler")]);
     command
 }
@@ -51,10 +55,29 @@ impl Scheduler {
             .expect("a subscription")
     }
 
+    /// Like [`Scheduler::subscribe`], in a cluster that has an administrator.
+    pub fn subscribe_at_socket(node: &Node, info: Value) -> Self {
+        let url = format!("unix:{}", node.socket().display());
+        Self::try_subscribe(node, &url, json!({"framework_info": info})).expect("a subscription")
+    }
+
     /// # Errors
     /// The response has another status than 200, or its first event is an error.
     pub fn try_subscribe(node: &Node, url: &str, subscribe: Value) -> Result<Self, String> {
-        let place = (node.network_pid(), url.to_string());
+        Self::try_subscribe_with(node, url, node.api_token(), subscribe)
+    }
+
+    /// Like [`Scheduler::try_subscribe`], with a user's token.
+    ///
+    /// # Errors
+    /// The subscription is refused.
+    pub fn try_subscribe_with(
+        node: &Node,
+        url: &str,
+        token: Option<String>,
+        subscribe: Value,
+    ) -> Result<Self, String> {
+        let place = (node.network_pid(), url.to_string(), token);
         let mut command = curl(&place, &json!({"type": "SUBSCRIBE", "subscribe": subscribe}));
         let mut curl =
             command.args(["-D", "-"]).stdout(Stdio::piped()).spawn().expect("curl starts");

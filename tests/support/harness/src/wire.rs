@@ -3,8 +3,14 @@
 
 use crate::namespace::within_network;
 use crate::{Node, Response};
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::{ReceiveTimeout, SendTimeout};
+use nix::sys::time::{TimeVal, TimeValLike};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Maximum size of a response.
@@ -34,36 +40,60 @@ pub fn request(
     body: Option<&str>,
     timeout: Duration,
 ) -> Result<Response, RequestError> {
-    let start = Instant::now();
-    let port = if ["/v2/keys/", "/v2/stats/"].iter().any(|prefix| path.starts_with(prefix)) {
-        KV_PORT
-    } else {
-        HTTP_PORT
-    };
+    let port = if is_of_keys(path) { KV_PORT } else { HTTP_PORT };
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let connected = within_network(network_pid, || TcpStream::connect_timeout(&address, timeout));
-    let Ok(Ok(mut stream)) = connected else { return Err(RequestError::Refused) };
+    let Ok(Ok(stream)) = connected else { return Err(RequestError::Refused) };
+    exchange(stream, &format!("Host: localhost:{port}\r\n"), (method, path), body, timeout)
+}
+
+/// Like [`request`], at an API socket.
+pub(crate) fn request_at(
+    (socket, token): (&Path, Option<&str>),
+    request: (&str, &str),
+    body: Option<&str>,
+    timeout: Duration,
+) -> Result<Response, RequestError> {
+    let stream = UnixStream::connect(socket).map_err(|_| RequestError::Refused)?;
+    let authorization = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
+    let headers = format!("Host: localhost:{HTTP_PORT}\r\n{}", authorization.unwrap_or_default());
+    exchange(stream, &headers, request, body, timeout)
+}
+
+fn is_of_keys(path: &str) -> bool {
+    ["/v2/keys/", "/v2/stats/"].iter().any(|prefix| path.starts_with(prefix))
+}
+
+fn exchange(
+    mut stream: impl Read + Write + AsFd,
+    headers: &str,
+    (method, path): (&str, &str),
+    body: Option<&str>,
+    timeout: Duration,
+) -> Result<Response, RequestError> {
+    let start = Instant::now();
     let (kind, body) = match body {
         Some(body) => ("Content-Type: application/json\r\n", body),
         None => ("", ""),
     };
     let text = format!(
-        "{method} {path} HTTP/1.1\r\nHost: localhost:{port}\r\nConnection: close\r\n\
+        "{method} {path} HTTP/1.1\r\n{headers}Connection: close\r\n\
         {kind}Content-Length: {}\r\n\r\n{body}",
         body.len()
     );
-    let remaining = || timeout.saturating_sub(start.elapsed()).max(Duration::from_millis(1));
-    let sent = stream
-        .set_write_timeout(Some(remaining()))
-        .and_then(|()| stream.write_all(text.as_bytes()));
-    sent.map_err(|_| RequestError::NoResponse)?;
+    let remaining = || {
+        let left = timeout.saturating_sub(start.elapsed()).max(Duration::from_millis(1));
+        TimeVal::milliseconds(left.as_millis() as i64)
+    };
+    setsockopt(&stream, SendTimeout, &remaining()).map_err(|_| RequestError::NoResponse)?;
+    stream.write_all(text.as_bytes()).map_err(|_| RequestError::NoResponse)?;
     let mut response = Vec::new();
     let mut part = [0; 16 * 1024];
     loop {
         if start.elapsed() > timeout || response.len() as u64 > RESPONSE_BYTES_MAX {
             return Err(RequestError::NoResponse);
         }
-        stream.set_read_timeout(Some(remaining())).map_err(|_| RequestError::NoResponse)?;
+        setsockopt(&stream, ReceiveTimeout, &remaining()).map_err(|_| RequestError::NoResponse)?;
         match stream.read(&mut part) {
             Ok(0) => break,
             Ok(count) => response.extend_from_slice(&part[..count]),
@@ -86,7 +116,12 @@ impl Node {
         body: Option<&str>,
         timeout: Duration,
     ) -> Result<Response, RequestError> {
-        request(self.network_pid(), (method, path), body, timeout)
+        if is_of_keys(path) {
+            return request(self.network_pid(), (method, path), body, timeout);
+        }
+        // The run directory may be a mount that only the node's host has.
+        let socket = format!("/proc/{}/root{}", self.network_pid(), self.socket().display());
+        request_at((Path::new(&socket), self.api_token().as_deref()), (method, path), body, timeout)
     }
 }
 

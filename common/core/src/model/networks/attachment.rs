@@ -9,6 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const NETWORK_LABEL_ALIASES: &str = "BRAMBLE_ALIASES";
 /// A label of an entry in `networks`: with `true`, the network gives no access to the outside.
 pub const NETWORK_LABEL_INTERNAL: &str = "BRAMBLE_INTERNAL";
+/// A label of the first entry in `networks`: with `group`, the tasks use their group's key space instead of the network's.
+pub const NETWORK_LABEL_KEYS: &str = "BRAMBLE_KEYS";
+/// Ends the name of the network that stands in for Docker's default bridge.
+const BRIDGE_SUFFIX: &str = ".bridge";
 /// Maximum length of a network name in bytes.
 const NETWORK_NAME_BYTES_MAX: usize = 200;
 /// Maximum number of networks that one app can join.
@@ -70,6 +74,20 @@ impl App {
         }
         attachments
     }
+}
+
+/// Returns the network of the containers that name none, for the group with this path. It is `run.bridge` outside
+/// any group.
+pub fn default_network(group: &str) -> String {
+    match group.trim_matches('/') {
+        "" => format!("run{BRIDGE_SUFFIX}"),
+        group => format!("{}{BRIDGE_SUFFIX}", group.replace('/', ".")),
+    }
+}
+
+/// Returns whether a name has the form of a [`default_network`].
+pub fn is_default_network(name: &str) -> bool {
+    name.ends_with(BRIDGE_SUFFIX)
 }
 
 /// Returns the aliases in the labels of an entry in `networks`.

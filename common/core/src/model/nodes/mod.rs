@@ -3,6 +3,7 @@
 pub(super) mod agent;
 pub(super) mod drain;
 pub(super) mod host_alert;
+pub(super) mod join_token;
 mod lookup;
 pub(super) mod node;
 pub(super) mod offer;

@@ -1,11 +1,8 @@
-//! Restricted agents, which get only what an administrator has given them, and the tokens with which they join.
+//! Restricted agents, which get only what an administrator has given them.
 
-use crate::model::{AgentId, AppId, GroupId, Node, NodeId, State, Time};
+use crate::model::{AgentId, AppId, GroupId, IssuedToken, Node, State};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-
-/// A new token displaces the one that expires first.
-pub const AGENT_TOKENS_MAX: usize = 100;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restriction {
@@ -23,19 +20,9 @@ pub struct Published {
     pub ports: BTreeSet<u16>,
 }
 
-/// Admits one restricted agent.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AgentToken {
-    /// A date.
-    pub expires_at: Time,
-    pub address: Option<String>,
-    /// That node may repeat its request, because the response can be lost.
-    pub used_by: Option<NodeId>,
-}
-
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestrictionChange {
-    CreateToken { sha256: String, token: AgentToken },
+    CreateToken { sha256: String, token: IssuedToken },
     Admit { node: Node, token_sha256: String },
     Set { agent_id: AgentId, restriction: Restriction },
 }

@@ -33,7 +33,7 @@ impl Rotations {
 impl State {
     /// Prepares the state of a stopped master, so that it admits no node until it has rotated the keys.
     pub fn distrust_keys(&mut self) {
-        self.agent_tokens.clear();
+        self.join_tokens.clear();
         if let Some(cluster) = &mut self.cluster {
             cluster.rotation_due = true;
             cluster.join_secret_sha256.clear();

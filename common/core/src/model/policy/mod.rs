@@ -10,6 +10,7 @@ mod rollout;
 mod table;
 #[cfg(test)]
 mod tests;
+mod unenforced;
 
 pub use parse::{
     Balance, CustomMetric, FileAccess, ReadyWhen, RestartPolicy, ServiceAccess, duration_ms,
@@ -117,6 +118,14 @@ pub fn label_warning(name: &str, value: &str) -> Option<String> {
         let error = label.error(value).filter(|_| matches!(label.on_invalid, OnInvalid::Warn))?;
         return Some(format!("{name} has no effect: it {error}"));
     }
+    if unenforced::may_restrict(name, value) {
+        return Some(format!(
+            "{name} may restrict access, but only an external load balancer applies it. So bramble serves \
+             the route and the service port only inside the cluster, unless {LABEL_SERVICE} is set. \
+             The tasks' host ports stay open for that load balancer. To close them, put the app on a network and \
+             set {LABEL_SERVICE}=cluster"
+        ));
+    }
     if crate::redaction::hides_caddy_routes(name, value) {
         return Some(format!(
             "{name} may hold a credential, so the Docker socket omits all caddy labels of this app. Move \
@@ -145,6 +154,16 @@ pub struct AppPolicy<'a> {
 impl App {
     pub fn policy(&self) -> AppPolicy<'_> {
         AppPolicy::of(&self.labels)
+    }
+
+    /// An app that has scaled itself to zero is not stopped, because the next request starts it.
+    pub fn is_stopped(&self) -> bool {
+        self.instances == 0 && self.policy().idle_ms().is_none()
+    }
+
+    /// As in Docker, a stopped service gives up its ports.
+    pub(crate) fn has_released_ports(&self) -> bool {
+        self.is_stopped() && self.policy().has_docker_lifecycle()
     }
 }
 

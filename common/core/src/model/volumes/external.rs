@@ -274,14 +274,21 @@ impl App {
 
     /// Returns whether a constraint allows only this node. Compose's `node.hostname == NAME` uses `LIKE`.
     pub fn is_confined_to(&self, node: &str) -> bool {
-        let mut rules = self
-            .constraints
-            .iter()
-            .filter(|rule| matches!(rule.field.as_str(), "hostname" | "@hostname"));
-        rules.any(|rule| match (rule.operator, rule.value.as_deref()) {
-            (Operator::Is | Operator::Cluster, Some(name)) => name == node,
-            (Operator::Like, Some(pattern)) => pattern.replace("\\.", ".") == node,
-            _ => false,
+        self.confining_names().any(|name| name == node)
+    }
+
+    /// Returns the only node that a constraint allows.
+    pub fn confined_node(&self) -> Option<String> {
+        self.confining_names().find(|name| !name.contains(['|', '*', '+', '?', '[']))
+    }
+
+    fn confining_names(&self) -> impl Iterator<Item = String> {
+        let rules = self.constraints.iter();
+        let rules = rules.filter(|rule| matches!(rule.field.as_str(), "hostname" | "@hostname"));
+        rules.filter_map(|rule| match rule.operator {
+            Operator::Is | Operator::Cluster => rule.value.clone(),
+            Operator::Like => Some(rule.value.as_ref()?.replace("\\.", ".")),
+            _ => None,
         })
     }
 

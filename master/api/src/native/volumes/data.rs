@@ -224,9 +224,7 @@ pub(crate) async fn export(
     let snapshot = snapshot.map(snapshot_id).transpose()?;
     let (target, newest) = match Target::find(call, name) {
         // A user who is limited to groups does not see the records of other groups.
-        Err(ApiError::VolumeUnknown(_)) if call.api_override.is_none() => {
-            Target::orphan(call, name)?
-        }
+        Err(ApiError::VolumeUnknown(_)) if !call.is_partial => Target::orphan(call, name)?,
         found => (found?, None),
     };
     let archive = target.archive(snapshot.or(newest)).await?;

@@ -60,7 +60,7 @@ pub(crate) async fn views(call: &RequestContext) -> Vec<VolumeView> {
                 .get(id)
                 .is_some_and(|volume| volume.holders().any(|holder| holder == agent_id))
         };
-        sizes.retain(|key, _| call.api_override.is_none() && !is_copy(key));
+        sizes.retain(|key, _| !call.is_partial && !is_copy(key));
     });
     for ((agent_id, id), used) in sizes {
         let host = names.get(&agent_id).cloned().unwrap_or_default();
@@ -234,7 +234,7 @@ pub(crate) fn recorded(
     let (book, now) = (&call.api().leader_state().volumes, call.api().store.date());
     // A user can see a granted volume without the apps that use it.
     let mounted = |state: &State| BTreeSet::from_iter(state.apps_by_volume().into_keys().cloned());
-    let in_use = call.api_override.as_ref().map(|_| call.shared.api.store.read(mounted));
+    let in_use = call.is_partial.then(|| call.shared.api.store.read(mounted));
     call.api().store.read(|state| {
         let (mut views, mut users) = (reserved_volumes(state), state.apps_by_volume());
         let bound = only.map_or(Bound::Unbounded, Bound::Included);
@@ -254,7 +254,7 @@ pub(crate) fn recorded(
                 Context { state, reports, voters: book.voters(), now }.describe(id, volume, view);
             });
         }
-        if call.api_override.is_some() {
+        if call.is_partial {
             views.retain(|_, view| view.state != VolumeState::GivenUp);
         }
         views

@@ -47,8 +47,6 @@ async fn requests_are_forwarded_to_any_reachable_master() {
     let expected = [&other, &node].map(|n| format!("1.1 {}:{}", n.name, n.http.port()));
     assert_eq!(via, expected);
     assert_eq!(node.get("/v2/apps/a").await.json()["app"]["id"], "/a");
-    let token = node.unix().await.request("GET", "/v1/bramble/token", &[], "").await;
-    assert_eq!(token.status, 200, "the agent's local socket is trusted too");
     assert_eq!(node.get("/ping").await.header("x-marathon-via"), "");
 }
 

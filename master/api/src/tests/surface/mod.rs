@@ -159,7 +159,14 @@ async fn send(node: &Node, request: &str, headers: &[(&str, &str)], body: &str) 
     if !body.is_empty() && !headers.iter().any(|(name, _)| *name == "Content-Type") {
         all.push(("Content-Type", "application/json"));
     }
-    node.tcp().await.request(method, path, &all, body.to_string()).await
+    // Loopback clients manage only apps.
+    let mut client =
+        if ["DELETE /v2/leader", "POST /logging"].iter().any(|start| request.starts_with(start)) {
+            node.unix().await
+        } else {
+            node.tcp().await
+        };
+    client.request(method, path, &all, body.to_string()).await
 }
 
 impl Expectation {

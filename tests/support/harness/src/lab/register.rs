@@ -4,7 +4,9 @@
 
 use super::Lab;
 use crate::history::{End, Kind, Operation, Value, writable_after};
+use crate::wire::request_at;
 use crate::{RequestError, Response, request};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
@@ -41,7 +43,7 @@ pub struct Clients {
 struct Client {
     register: Register,
     number: usize,
-    networks: Arc<Vec<AtomicU32>>,
+    routes: Vec<Route>,
     start: Instant,
     stop: Arc<AtomicBool>,
     values: Arc<AtomicU64>,
@@ -50,28 +52,55 @@ struct Client {
     rng_state: u64,
 }
 
+/// How a client reaches one host.
+struct Route {
+    host: usize,
+    networks: Arc<Vec<AtomicU32>>,
+    socket: PathBuf,
+    token: Option<String>,
+}
+
 impl Register {
+    fn request(
+        self,
+        route: &Route,
+        line: (&str, &str),
+        body: Option<&str>,
+    ) -> Result<Response, RequestError> {
+        match self {
+            Self::App => {
+                request_at((&route.socket, route.token.as_deref()), line, body, REQUEST_TIMEOUT)
+            }
+            Self::Key => request(
+                route.networks[route.host].load(Ordering::SeqCst),
+                line,
+                body,
+                REQUEST_TIMEOUT,
+            ),
+        }
+    }
+
     /// Returns the value, or `None` if the request failed or its response is stale.
-    fn read(self, network: u32) -> Option<Value> {
+    fn read(self, route: &Route) -> Option<Value> {
         let (path, pointer) = match self {
             Self::App => (APP, "/app/env/VALUE"),
             Self::Key => ("/v2/keys/register?quorum=true", "/node/value"),
         };
-        let response = request(network, ("GET", path), None, REQUEST_TIMEOUT).ok()?;
+        let response = self.request(route, ("GET", path), None).ok()?;
         if response.status != 200 || response.header(STALE).is_some() {
             return None;
         }
         response.json().pointer(pointer)?.as_str()?.parse().ok()
     }
 
-    fn write(self, network: u32, value: Value) -> Result<Response, RequestError> {
+    fn write(self, route: &Route, value: Value) -> Result<Response, RequestError> {
         let (path, body) = match self {
             Self::App => {
                 (format!("{APP}?force=true"), format!(r#"{{"env":{{"VALUE":"{value}"}}}}"#))
             }
             Self::Key => (format!("/v2/keys/register?value={value}"), String::new()),
         };
-        request(network, ("PUT", &path), Some(&body), REQUEST_TIMEOUT)
+        self.request(route, ("PUT", &path), Some(&body))
     }
 }
 
@@ -92,10 +121,15 @@ impl Lab {
 
     /// Like [`Lab::clients`], with a key as the register.
     pub fn key_clients(&self, count: usize) -> Clients {
-        let response = Register::Key.write(self.node(0).network_pid(), INITIAL);
+        let response = Register::Key.write(&self.route(0), INITIAL);
         let response = response.expect("a response");
         assert!(matches!(response.status, 200 | 201), "{response:?}");
         self.start_clients(Register::Key, count)
+    }
+
+    fn route(&self, host: usize) -> Route {
+        let node = self.node(host);
+        Route { host, networks: self.networks(), socket: node.socket(), token: node.api_token() }
     }
 
     fn start_clients(&self, register: Register, count: usize) -> Clients {
@@ -106,7 +140,7 @@ impl Lab {
             let client = Client {
                 register,
                 number,
-                networks: self.networks(),
+                routes: self.all_hosts().map(|host| self.route(host)).collect(),
                 start,
                 stop: stop.clone(),
                 values: values.clone(),
@@ -123,7 +157,7 @@ impl Lab {
     pub fn register(&self, register: Register) -> Vec<Value> {
         let read = |host: usize| {
             crate::eventually(&format!("a non-stale response from host {host}"), || {
-                register.read(self.node(host).network_pid())
+                register.read(&self.route(host))
             })
         };
         self.all_hosts().map(read).collect()
@@ -192,20 +226,20 @@ impl Client {
     }
 
     fn send_request(&mut self) -> Option<Operation> {
-        let node = self.random_below(self.networks.len() as u64) as usize;
+        let node = self.random_below(self.routes.len() as u64) as usize;
         let is_write = self.random_below(2) == 0;
-        let network = self.networks[node].load(Ordering::SeqCst);
+        let route = &self.routes[node];
         let operation = |kind, invoked, outcome| {
             Some(Operation { client: self.number, node, kind, invoked, end: outcome })
         };
         if !is_write {
             let invoked = self.now();
-            let value = self.register.read(network)?;
+            let value = self.register.read(route)?;
             return operation(Kind::Read(value), invoked, End::Completed(self.now()));
         }
         let value = self.values.fetch_add(1, Ordering::SeqCst);
         let invoked = self.now();
-        let outcome = match self.register.write(network, value) {
+        let outcome = match self.register.write(route, value) {
             Ok(response) if response.status == 200 => End::Completed(self.now()),
             Ok(response) if (400..500).contains(&response.status) => End::Refused,
             // The endpoint promises that a write with this error code was not executed.
