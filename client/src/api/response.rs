@@ -61,8 +61,10 @@ impl<T: DeserializeOwned> ApiResponse<T> {
         ))
     }
 
-    /// Prints [`Self::stale_reason`] to standard error, so that it does not affect scripts that parse the output.
-    pub fn warn_if_stale(&self) -> bool {
+    /// Prints why the response may be incomplete to standard error, so that it does not affect scripts that parse
+    /// the output. Returns whether it is stale.
+    pub fn warn_if_incomplete(&self) -> bool {
+        self.warnings().for_each(|warning| note!("note: {warning}"));
         self.stale_reason().inspect(|reason| note!("bramble: warning: {reason}")).is_some()
     }
 

@@ -51,7 +51,7 @@ impl GlobalArgs {
         &self,
         response: ApiResponse<T>,
     ) -> Result<Option<T>> {
-        response.warn_if_stale();
+        response.warn_if_incomplete();
         if self.json {
             print_json(&response.json).map(|()| None)
         } else {

@@ -1,7 +1,7 @@
 //! Translates an input, and checks the result against the cluster.
 
 use crate::app::AppDraft;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, DeployedApp};
 use crate::error::TranslateError;
 use crate::load::Project;
 use crate::yaml::checked_input;
@@ -102,9 +102,33 @@ impl Input<'_> {
                     .filter_map(|draft| draft.note_kept_instances(cluster.app(&draft.id())?)),
             );
         }
+        notes.extend(unknown_links(&drafts, cluster));
         translation.notes.splice(0..0, notes);
         Ok(translation)
     }
+}
+
+/// Returns a note for each link to a name that no app on a common network has. It may still be an alias.
+fn unknown_links(drafts: &[AppDraft], cluster: &Cluster) -> Vec<String> {
+    let mut notes = Vec::new();
+    for draft in drafts.iter().filter(|draft| !draft.memberships.is_empty()) {
+        for (target, _) in &draft.links {
+            let is_target = |app: &DeployedApp<'_>| {
+                app.group_and_name().1 == ids::part(target)
+                    && app
+                        .networks()
+                        .any(|name| draft.memberships.iter().any(|own| own.name == name))
+            };
+            let is_in_input = drafts.iter().any(|other| other.names().any(|name| name == target));
+            if !is_in_input && !cluster.deployed().any(|app| is_target(&app)) {
+                notes.push(format!(
+                    "link from {} to {target}: no app of that name is on a common network",
+                    draft.name
+                ));
+            }
+        }
+    }
+    notes
 }
 
 /// Returns a note for each app of another input that has the same name on a common network.

@@ -345,7 +345,18 @@ fn permission_denied(login: &Login, role: Role, path: &str) -> ApiError {
         Role::Deploy | Role::Operate => "operate",
         Role::Admin => "admin",
     };
-    ApiError::PermissionDenied { user: login.name.clone(), needed, place: scope.to_string() }
+    let mut place = scope.to_string();
+    if let Some((group, _)) = login
+        .permissions
+        .iter()
+        .find(|(group, role)| **role >= Role::Deploy && **group != GroupId::root())
+        && role != Role::Admin
+    {
+        place += &format!(
+            ", but has a role for {group}. Put apps, secrets and volumes in that group. Jobs and foreground runs belong to none"
+        );
+    }
+    ApiError::PermissionDenied { user: login.name.clone(), needed, place }
 }
 
 /// Returns whether the request path contains a full task id.

@@ -348,7 +348,9 @@ async fn authorize_and_handle(
     }
     let handler = handlers::of(endpoint).ok_or(ApiError::NoRoute)?;
     handler(call, &target.params, content).await.map(|mut reply| {
-        for warning in warnings::of_query(endpoint, &call.query) {
+        for warning in
+            [warnings::of_query(endpoint, &call.query), warnings::of_scope(call)].concat()
+        {
             reply.headers_mut().append(header::WARNING, warning);
         }
         reply

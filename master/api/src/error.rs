@@ -178,7 +178,7 @@ pub(crate) enum ApiError {
     ExternalNetwork { peer: IpAddr },
     #[error(
         "this request needs a user's password or token, because the cluster has an administrator. Root on a \
-         master can use the local socket instead: `curl --unix-socket /run/bramble/bramble.sock`, or the CLI without --url"
+         master can use the local socket instead: the CLI without --url, or `curl --unix-socket RUN_DIR/bramble.sock`, by default in /run/bramble"
     )]
     LoginRequired,
     #[error(

@@ -1,5 +1,6 @@
 //! Reports ineffective labels and query parameters to API clients in `Warning` headers, as Kubernetes does.
 
+use crate::call::RequestContext;
 use crate::transport::query::Query;
 use bramble_core::command::Command;
 use bramble_core::model::{State, label_warning};
@@ -8,7 +9,7 @@ use http::HeaderValue;
 
 /// Proxies and clients limit the total size of headers.
 const WARNINGS_MAX: usize = 10;
-const WARNING_CHARS_MAX: usize = 300;
+const WARNING_CHARS_MAX: usize = 380;
 
 /// Returns a warning for each new or changed label in a command that has no effect.
 pub(super) fn of(state: &State, command: &Command) -> Vec<HeaderValue> {
@@ -34,6 +35,13 @@ pub(super) fn of_query(endpoint: &Endpoint, query: &Query) -> Vec<HeaderValue> {
         }
         Some(_) => Some(format!("query parameter {name} is ignored: it must be a whole number")),
     }))
+}
+
+/// Returns a warning if a response has only an agent's part of the cluster.
+pub(super) fn of_scope(call: &RequestContext) -> Vec<HeaderValue> {
+    let is_limited = call.is_partial && call.principal.agent().is_some();
+    let text = "this node is an agent, which shows and counts only its own tasks. Run `bramble login` to see all";
+    headers(is_limited.then(|| text.into()).into_iter())
 }
 
 pub(super) fn headers(warnings: impl Iterator<Item = String>) -> Vec<HeaderValue> {

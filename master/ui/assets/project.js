@@ -74,6 +74,7 @@ function load({ files, composeFiles, variables }) {
   });
   for (const [name, text] of Object.entries(files)) if (!composeFiles.includes(name)) addEntry('files', name, text);
   for (const [name, value] of Object.entries(variables)) addEntry('variables', name, value);
+  revealValues();
 }
 
 /**
@@ -181,7 +182,12 @@ async function submit() {
 }
 
 function revealValues() {
-  const type = one('[name=show-values]').checked ? 'text' : 'password';
+  const { checked } = one('[name=show-values]');
+  for (const row of all('[data-list=files] .item')) {
+    const isEnvFile = /(^|[/.])env($|\.)/.test(one('[name=name]', row).value);
+    one('[name=value]', row).classList.toggle('masked', isEnvFile && !checked);
+  }
+  const type = checked ? 'text' : 'password';
   all('[data-list=variables] [name=value]').forEach((input) => Object.assign(input, { type }));
 }
 

@@ -161,6 +161,13 @@ fn only_published_ports_are_open_and_no_secret_is_visible() {
         command.env("XDG_CONFIG_HOME", "/nowhere");
         command
     };
+    for line in ["ps", "status", "app ls", "why shop/web"] {
+        let output = on_agent(line).output().unwrap();
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains("only its own tasks"),
+            "{line}: {output:?}"
+        );
+    }
     let tasks = succeed(on_agent("ps"));
     assert!(tasks.contains("/shop/web") && !tasks.contains("/shop/db"), "{tasks}");
     for line in [

@@ -70,7 +70,7 @@ impl Node {
 pub(crate) async fn fetch(client: &Client) -> Result<Vec<Node>> {
     let masters = client.call(op::ListMasters::new()).await?.parse()?;
     let agents = client.call(op::ListAgents::new()).await?.with_subject("agent list");
-    let (is_stale, agents) = (agents.warn_if_stale(), agents.parse()?);
+    let (is_stale, agents) = (agents.warn_if_incomplete(), agents.parse()?);
     let mut nodes = BTreeMap::new();
     for master in masters {
         let (id, name) = (master.id.clone(), master.name.clone());

@@ -67,6 +67,7 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
     }
     let mut out = String::new();
     if let Ok(response) = client.apps_with_counts().await {
+        response.warn_if_incomplete();
         out += &render_apps(&response.parse().unwrap_or_default().apps);
     }
     if let Some(verdict) = &status.verdict {

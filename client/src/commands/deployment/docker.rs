@@ -159,7 +159,7 @@ async fn run_once(
     let joins_container =
         option(options, &NETWORK).is_some_and(|mode| mode.starts_with("container:"));
     let needs = Needs {
-        apps: publishes || joins_container,
+        apps: publishes || joins_container || option(options, &["link"]).is_some(),
         networks: has_network || publishes,
         volumes: option(options, &["volume", "mount"]).is_some(),
         placement: false,

@@ -145,7 +145,7 @@ pub async fn list(
         let exited = exited.into_iter().filter(|_| selects_exited).map(|exit| exit.task_id);
         return print(&String::from_iter(running.chain(exited).map(|id| id + "\n"))).map(|()| 0);
     }
-    let is_stale = response.warn_if_stale();
+    let is_stale = response.warn_if_incomplete();
     let mut of_frameworks =
         if is_stale { Vec::new() } else { client.visible_framework_tasks(None).await };
     of_frameworks.retain(|task| is_shown(&task.framework) || is_shown(&task.id));

@@ -230,6 +230,7 @@ fn differences_from_docker_are_noted() {
         ("docker run -d --gpus all x", vec!["--gpus all", "/dev/dri"]),
         ("docker run -d --env-file .env x", vec!["--env-file .env", "env"]),
         ("docker run -d --sysctl vm.max_map_count=1 x", vec!["vm.max_map_count", "sysctl -w"]),
+        ("docker run -d --link pg x", vec!["link from x to pg", "no app of that name"]),
         ("docker run --rm x", vec!["--rm", "not removed"]),
         ("docker run -it x", vec!["--interactive", "exec -t /x"]),
     ] {

@@ -63,7 +63,16 @@ fn closed_route(app: &App, is_closed: bool) -> Option<AlertView> {
 fn open_port(state: &State, app: &App) -> Option<AlertView> {
     (app.policy().has_docker_lifecycle() && has_open_private_port(state, app)).then(|| {
         let what = "other hosts can reach a port that it has not published, because it is on its node's bridge";
-        let remedy = Remedy::edit("repeat its `bramble run` command, which puts it on a private network");
+        let others = state.apps.values().map(|record| &*record.app).filter(|other| {
+            other.id != app.id && other.policy().has_docker_lifecycle() && other.attachments().is_empty() && !other.is_host_network()
+        });
+        let others = Vec::from_iter(others.map(|other| other.id.as_str())).join(", ");
+        let mut advice = "then repeat its `bramble run` command, which puts it on a private network".to_string();
+        if !others.is_empty() {
+            advice += &format!(". Its clients lose their connection until you do the same for them; these are on a bridge too: {others}");
+        }
+        let remove = Operation::Remove { app: app.id.to_string(), group: false };
+        let remedy = Remedy::run("save any files outside its volumes, and remove it", remove).and(Remedy::outside(advice));
         AlertView::new("open-port", app.id.to_string(), what.into(), remedy)
     })
 }

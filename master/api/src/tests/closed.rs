@@ -181,6 +181,7 @@ async fn an_agent_reads_and_changes_nothing_of_others_whatever_it_claims() {
     add_user(&node, "ann", "admin").await;
     let names = plant(&node).await;
     let own = link(&node, AGENT).await.request("GET", APPS, &FROM_SOCKET, "").await;
+    assert!(own.header("warning").contains("only its own tasks"), "{own:?}");
     assert!(own.text.contains("/payroll") && !own.text.contains("/pod"), "{own:?}");
 
     let before = node.store.read(Clone::clone);
@@ -246,10 +247,14 @@ async fn a_viewers_event_stream_has_no_values() {
         let headers = [("Authorization", login.as_str()), ("Accept", "text/event-stream")];
         let mut client = node.tcp().await;
         let mut events = client.open("GET", "/v2/events", &headers, "").await.into_body();
-        let app = json!({"id": name, "cmd": "true", "instances": 0, "env": {"A": PLANTED}});
+        let app = json!({"id": name, "cmd": "true", "instances": 0, "env": {"A": PLANTED},
+            "healthChecks": [{"protocol": "COMMAND", "command": {"value": PLANTED}}]});
         assert_eq!(root(&node, "POST", APPS, &app).await.status, 201);
         let mut text = String::new();
-        while !(text.contains("api_post_event") && text.contains("deployment_info")) {
+        while !["api_post_event", "deployment_info", "add_health_check_event"]
+            .iter()
+            .all(|kind| text.contains(kind))
+        {
             let frame = events.frame().await.unwrap().unwrap().into_data().unwrap();
             text += str::from_utf8(&frame).unwrap();
         }

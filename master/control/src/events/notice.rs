@@ -1,7 +1,7 @@
 //! An event and its wire formats.
 
 use super::translate::TranslatedEvent;
-use bramble_core::model::{AppId, Deployment, Permissions, Time};
+use bramble_core::model::{AppId, Deployment, MASKED_VALUE, Permissions, Time};
 use bramble_protocol::rest::app::canonical;
 use bramble_protocol::rest::event::{EventBody, EventJson};
 use bytes::Bytes;
@@ -72,23 +72,32 @@ impl Notice {
         self.frame.get_or_init(|| self.write(PlanFormat::Light)).clone()
     }
 
-    /// Like [`Notice::frame`], without the values of variables. A definition that no deployment has is left out.
+    /// Like [`Notice::frame`], without commands and the values of variables. A definition that no deployment has is left out.
     pub fn masked_frame(&self, format: PlanFormat) -> Option<Bytes> {
-        let has_definition =
-            format == PlanFormat::Heavy || matches!(self.body, EventBody::ApiPost { .. });
-        let Some(deployment) = self.deployment.as_ref().filter(|_| has_definition) else {
-            return Some(self.frame(format));
+        let has_plan = format == PlanFormat::Heavy && self.deployment.is_some();
+        let masked_deployment = || {
+            let mut deployment = Deployment::clone(self.deployment.as_ref()?);
+            deployment.mask_variables(&Permissions::new());
+            Some(deployment)
         };
-        let (mut deployment, mut body) = (Deployment::clone(deployment), self.body.clone());
-        deployment.mask_variables(&Permissions::new());
-        if let EventBody::ApiPost { app_definition, .. } = &mut body {
-            **app_definition =
-                canonical(deployment.target.apps.get(&AppId::new(&*app_definition.id))?);
+        let mut body = self.body.clone();
+        match &mut body {
+            EventBody::ApiPost { app_definition, .. } => {
+                let id = AppId::new(&*app_definition.id);
+                **app_definition = canonical(masked_deployment()?.target.apps.get(&id)?);
+            }
+            EventBody::AddHealthCheck { health_check, .. }
+            | EventBody::FailedHealthCheck { health_check, .. } => {
+                health_check
+                    .command
+                    .iter_mut()
+                    .for_each(|command| command.value = MASKED_VALUE.into());
+            }
+            _ if has_plan => {}
+            _ => return Some(self.frame(format)),
         }
-        Some(
-            Self::new(TranslatedEvent { body, deployment: Some(deployment.into()) }, self.at)
-                .write(format),
-        )
+        let deployment = masked_deployment().map(Into::into);
+        Some(Self::new(TranslatedEvent { body, deployment }, self.at).write(format))
     }
 
     fn write(&self, format: PlanFormat) -> Bytes {

@@ -320,6 +320,10 @@ def compose_project(page: Page) -> None:
     button(page, "Add variable").click()
     fill(page, {"Name": "PASSWORD", "Value": "first"})
     button(page, "Add file").click()
+    fill(page, {"File name": "db.env"})
+    for is_shown, mask in ((True, "none"), (False, "disc")):
+        page.get_by_label("Show values").set_checked(is_shown)
+        expect(page.get_by_label("Content")).to_have_css("-webkit-text-security", mask)
     fill(page, {"File name": "app.conf", "Content": "configured"})
     usable(page, "the project editor")
     deploy_project(page, "Starts")
