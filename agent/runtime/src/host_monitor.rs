@@ -117,7 +117,16 @@ impl HostMonitor {
             }
             sleep(INTERVAL).await;
             let mut alerts = self.network.alerts().await;
-            alerts.extend(self.gateway.alerts().into_iter().chain(configuration.iter().cloned()));
+            let mut of_gateway = self.gateway.alerts();
+            // The command for the bridge also opens the firewall for networks.
+            of_gateway.retain(|alert| {
+                !alerts.iter().any(|other| {
+                    other.kind == alert.kind
+                        && !alert.command.is_empty()
+                        && other.command.ends_with(&alert.command)
+                })
+            });
+            alerts.extend(of_gateway.into_iter().chain(configuration.iter().cloned()));
             alerts.extend(self.storage_alerts().await);
             alerts.extend(crate::hardware::space_alerts(&self.data_dir, &self.run_dir));
             alerts.extend(self.memory_alert().await);

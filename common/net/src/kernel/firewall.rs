@@ -126,11 +126,27 @@ impl Firewall {
         self.denying(hook).next().is_some()
     }
 
-    /// Returns an alert for each hook at which traffic from `bridge` is dropped.
+    /// Returns an alert for each hook at which traffic from `bridge` or from networks is dropped. A run on a
+    /// network may end before anything has looked at the rules for it.
     pub fn alerts(&self, bridge: &str) -> Vec<HostAlert> {
         [Path::ToHost, Path::Outbound]
             .into_iter()
-            .filter_map(|path| self.alert(path, bridge))
+            .filter_map(|path| {
+                // Docker's chain gets its rules with the first task on a network.
+                let is_automatic =
+                    |chain: &Chain| path == Path::Outbound && chain.jumps.contains(DOCKER_CHAIN);
+                let own = self.alert(path, bridge);
+                if bridge == ALL_INTERFACES
+                    || self.blocking(path, ALL_INTERFACES).is_none_or(is_automatic)
+                {
+                    return own;
+                }
+                let mut alert = self.alert(path, ALL_INTERFACES)?;
+                if let Some(own) = own {
+                    alert.command = format!("{} && {}", own.command, alert.command);
+                }
+                Some(alert)
+            })
             .collect()
     }
 
@@ -436,8 +452,13 @@ mod tests {
         let ufw = "-P INPUT DROP\n-P FORWARD DROP\n-N ufw-user-input\n-N ufw-user-forward\n\
                    -A INPUT -j ufw-user-input\n-A FORWARD -j ufw-user-forward\n\
                    -A ufw-user-forward -i docker0 -j ACCEPT\n";
-        let expected = ["ufw allow in on bramble0", "ufw route allow in on bramble0"];
+        let expected = [
+            "ufw allow in on bramble0 && ufw allow in on bramble-+",
+            "ufw route allow in on bramble0 && ufw route allow in on bramble-+ && ufw route allow out on bramble-+",
+        ];
         assert_eq!(commands(parse_legacy(ufw)), expected);
+        let for_bridge = format!("{ufw}-A ufw-user-input -i bramble0 -j ACCEPT\n");
+        assert_eq!(commands(parse_legacy(&for_bridge))[0], "ufw allow in on bramble-+");
         let opened = format!("{ufw}-A ufw-user-input -i bramble+ -j ACCEPT\n");
         assert_eq!(commands(parse_legacy(&opened)), expected[1..]);
         assert!(commands(parse_legacy("-P INPUT ACCEPT\n-A INPUT -s 10.0.0.1 -j DROP")).is_empty());
@@ -500,7 +521,7 @@ mod tests {
         let actual = commands(parse_nftables(&json!({"nftables": items})));
         assert!(actual.len() == 1 && actual[0].starts_with("firewall-cmd "), "{actual:?}");
         let trusted = json!({"op": "==", "left": {"meta": {"key": "iifname"}},
-            "right": {"set": ["lo", "bramble0"]}});
+            "right": {"set": ["lo", "bramble0", "bramble-*"]}});
         items.push(rule(json!([{"match": trusted}, {"goto": {"target": "trusted"}}])));
         assert!(commands(parse_nftables(&json!({"nftables": items}))).is_empty());
     }
