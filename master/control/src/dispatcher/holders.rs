@@ -1,6 +1,7 @@
 //! Finds the addresses of nodes that have an image or a volume, based on their sessions with this master.
 
 use super::Dispatcher;
+use super::restriction::AgentRights;
 use bramble_core::model::{AgentId, NodeId};
 use bramble_protocol::message::NodeObservation;
 use std::net::SocketAddr;
@@ -13,11 +14,14 @@ pub(super) fn of(
     reference: &str,
     digest: Option<&str>,
 ) -> Vec<NodeObservation> {
-    addresses(
-        dispatcher,
-        requester,
-        &dispatcher.leader_state.images.of(reference, digest, requester),
-    )
+    let mut holders = dispatcher.leader_state.images.of(reference, digest, requester);
+    // With a digest, the requester verifies what it receives.
+    if digest.is_none() {
+        dispatcher
+            .store
+            .read(|state| holders.retain(|id| AgentRights::of(state, id).may_supply(reference)));
+    }
+    addresses(dispatcher, requester, &holders)
 }
 
 /// Returns this master, which relays images to restricted agents.

@@ -4,7 +4,7 @@
 
 use bramble_core::deploy::image_pulls;
 use bramble_core::model::{
-    Agent, AgentId, App, NodeId, State, StorageSupport, TaskId, VolumeId, qualified_name,
+    Agent, AgentId, App, NodeId, NodeRole, State, StorageSupport, TaskId, VolumeId, qualified_name,
 };
 use bramble_protocol::logs::TaskSelector;
 use bramble_protocol::message::{StreamRequest, ToMaster};
@@ -175,6 +175,14 @@ impl<'a> AgentRights<'a> {
         self.state.volumes.get(id).is_some_and(|volume| volume.node.as_ref() == Some(self.id))
     }
 
+    /// Returns whether other nodes may take an image from this one by its name alone.
+    pub fn may_supply(&self, reference: &str) -> bool {
+        let node = self.state.nodes.get(&NodeId::new(self.id.as_str()));
+        node.is_some_and(|node| node.role != NodeRole::Agent)
+            || !self.state.image_digests(reference).is_empty()
+            || self.uses_image(reference)
+    }
+
     pub fn uses_image(&self, reference: &str) -> bool {
         let pinned =
             self.apps().flat_map(|app| image_pulls(self.state, app)).map(|pull| pull.reference);
@@ -189,5 +197,47 @@ impl<'a> AgentRights<'a> {
             qualified_name(&own) == name
                 || digest.iter().any(|digest| self.state.image_digests(&own).contains(digest))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::state::{AGENT, add_app, running};
+    use bramble_core::model::{AppId, Container, ContainerKind, DockerImage, Node, Time};
+
+    #[test]
+    fn an_agent_supplies_an_unpinned_image_only_if_it_runs_it() {
+        const IMAGE: &str = "docker.io/library/redis:7";
+        let supplies =
+            |state: &State| AgentRights::of(state, &AgentId::new(AGENT)).may_supply(IMAGE);
+        let mut state = State::default();
+        for (role, expected) in [(NodeRole::Full, true), (NodeRole::Agent, false)] {
+            let (id, name) = (NodeId::new(AGENT), AGENT.into());
+            state.nodes.insert(
+                id.clone(),
+                Node { id, name, role, public_key: Vec::new(), admitted_at: Time(0) },
+            );
+            assert_eq!(supplies(&state), expected, "{role:?}");
+        }
+        add_app(&mut state, "/cache", 1);
+        let app = state.apps.get_mut(&AppId::new("/cache")).unwrap().app_mut();
+        let docker = DockerImage {
+            image: "redis:7".into(),
+            privileged: false,
+            force_pull: false,
+            parameters: Vec::new(),
+            pull_config_secret: None,
+        };
+        app.container = Some(Container {
+            kind: ContainerKind::Docker,
+            docker: Some(docker),
+            port_mappings: None,
+            volumes: Vec::new(),
+            linux_info: None,
+        });
+        assert!(!supplies(&state));
+        running(&mut state, "/cache", "1");
+        assert!(supplies(&state));
     }
 }
