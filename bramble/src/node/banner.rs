@@ -29,8 +29,11 @@ pub async fn up(config: &NodeConfig, role: NodeRole, http: SocketAddr) -> String
     let url = format!("http://{}", display_address(http));
     let example = format!("curl -i -H 'Content-Type: application/json' -d '{HELLO}' {url}/v2/apps");
     // Secrets are only printed to a terminal, because more people can read logs than may administer the cluster.
-    let client =
-        Target::socket(&config.run_dir).filter(|_| stdout().is_terminal()).map(Client::new);
+    let client = if stdout().is_terminal() {
+        Target::socket(&config.run_dir).map(Client::new)
+    } else {
+        None
+    };
     let code = async {
         Some(client.as_ref()?.call(op::GetSetupCode::new()).await.ok()?.parse().ok()?.code)
     };

@@ -75,7 +75,7 @@ pub fn https(agent: Arc<SetOnce<AgentHandle>>) -> TlsSource {
             );
             *cache = (certificates, config.ok());
         }
-        cache.1.clone().filter(|_| !cache.0.is_empty())
+        if cache.0.is_empty() { None } else { cache.1.clone() }
     })
 }
 

@@ -90,7 +90,7 @@ fn remote_clients_and_load_balancers_need_https_or_the_setting() {
         command.env("REQUESTS_CA_BUNDLE", &ca);
         command
     };
-    // What marathon-lb and haproxy-marathon-bridge read.
+    // The requests of marathon-lb and haproxy-marathon-bridge.
     let balancer_reads = |scheme: &str| {
         [("apps?embed=apps.tasks", "application/json"), ("tasks", "text/plain")].map(
             |(path, kind)| {

@@ -15,8 +15,10 @@ pub(super) fn alerts(state: &State, now: Moment) -> impl Iterator<Item = Alert> 
         .iter()
         .flat_map(|(user, record)| record.tokens.iter().map(move |token| (user, token)));
     tokens.filter_map(move |(user, (name, token))| {
-        let expiry =
-            token.expires_at.filter(|_| token.is_valid_at(now) && !is_login(name, token))?;
+        if !token.is_valid_at(now) || is_login(name, token) {
+            return None;
+        }
+        let expiry = token.expires_at?;
         let lifetime_ms = expiry.since_ms(token.created_at);
         let is_due = expiry.since_ms(now.date) < NOTICE_MS.min(lifetime_ms / 4);
         (is_due && lifetime_ms >= LIFETIME_MS_MIN).then(|| {

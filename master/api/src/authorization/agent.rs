@@ -11,7 +11,7 @@ use bramble_protocol::operations::{self as op, Endpoint, Operation};
 use http::Method;
 use std::sync::Arc;
 
-/// What an agent gets from an endpoint.
+/// An agent's access to an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     All,

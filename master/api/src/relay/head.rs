@@ -61,7 +61,7 @@ pub(crate) struct Origin {
     pub(crate) agent: Option<RelayingAgent>,
 }
 
-/// What a forwarding node says about its client.
+/// The identity that a forwarding node claims for its client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Claim {
     Trusted,

@@ -76,9 +76,9 @@ fn is_harmless_line(line: &str) -> bool {
 
 /// Returns whether a label has no effect in bramble, although a load balancer may keep clients out with it.
 pub(super) fn may_restrict(name: &str, value: &str) -> bool {
-    let Some((_, key)) = split(name).filter(|_| Label::named(name).is_none()) else { return false };
+    let Some((_, key)) = split(name) else { return false };
     match key {
-        _ if value.trim().is_empty() => false,
+        _ if Label::named(name).is_some() || value.trim().is_empty() => false,
         "GROUP" => value.split(',').all(|group| group.trim() != EXTERNAL_GROUP),
         "BIND_ADDR" => !matches!(value.trim(), "*" | "0.0.0.0" | "::"),
         // These can demand a client certificate.
@@ -91,7 +91,10 @@ pub(super) fn may_restrict(name: &str, value: &str) -> bool {
 impl<'a> AppPolicy<'a> {
     /// Returns a label that may restrict this port, unless the definition says who can connect.
     pub fn unenforced_restriction(self) -> Option<&'a str> {
-        let (port, _) = self.port.filter(|_| self.service().is_none())?;
+        if self.service().is_some() {
+            return None;
+        }
+        let (port, _) = self.port?;
         let applies = |name: &str| match split(name) {
             Some((None, key)) => !self.has(&format!("{ROUTE_PREFIX}{port}_{key}")),
             Some((index, _)) => index == Some(port),
