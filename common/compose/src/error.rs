@@ -80,10 +80,10 @@ pub enum Refusal {
     )]
     HasCopies { all: String, first: String },
     #[error(
-        "the project's services write to the paths that would be copied. Run `bramble compose stop` first"
+        "the project's services write to the paths that would be copied. Run `{}` first", self.remedy()
     )]
     BindsInUse,
-    #[error("{0} is not in the cluster. Run `bramble compose up -d` in the project's directory")]
+    #[error("{0} is not in the cluster. Run `{remedy}` in the project's directory", remedy = self.remedy())]
     NeedsDirectory(String),
     #[error("failed to pull {image}: {error}")]
     PullFailed { image: String, error: String },
@@ -99,6 +99,14 @@ impl Refusal {
         match self {
             Self::DataElsewhere { volume, node, .. } => Operation::move_volume(volume, node).into(),
             Self::BoundElsewhere(node) => Operation::replace_node(node).into(),
+            Self::BindsInUse => Operation::StopProject.into(),
+            Self::NeedsDirectory(_) => Operation::ProjectUp.into(),
+            Self::HasCopies { first, .. } => {
+                Operation::ExportVolume { volume: first.clone(), snapshot: None }.into()
+            }
+            Self::OrphanWrites { other, .. } | Self::SecondWriter { other, .. } => {
+                Operation::Stop { app: other.clone() }.into()
+            }
             _ => Remedy::default(),
         }
     }

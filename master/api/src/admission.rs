@@ -41,7 +41,9 @@ pub(super) fn check(state: &State, command: &Command) -> Result<(), ApiError> {
         return refuse("/", message);
     }
     if let Some(message) = definitions.iter().find_map(|app| outgrows_node(state, app)) {
-        return refuse("/", message);
+        let remedy = Remedy::edit("request less, or free resources there")
+            .and_run("or move the data", Operation::MoveVolume { volume: None, node: None });
+        return Err(ApiError::Argument(message).with_remedy(remedy));
     }
     if let Some(message) = definitions.iter().find_map(|app| lacks_memory(state, app)) {
         return refuse("/mem", message);
@@ -173,9 +175,5 @@ fn outgrows_node(state: &State, app: &App) -> Option<String> {
         needed.into_iter().filter_map(|(id, needed)| Some((state.agents.get(id)?, needed))).find(
             |(agent, needed)| !agent.total.minus(&state.used_on(&agent.id).resources).holds(needed),
         )?;
-    Some(format!(
-        "{} does not fit on {}, which holds its volumes. Request less, free resources there, or \
-         move the data with `bramble volume move`",
-        app.id, agent.name
-    ))
+    Some(format!("{} does not fit on {}, which holds its volumes", app.id, agent.name))
 }

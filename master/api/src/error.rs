@@ -4,6 +4,7 @@
 //! Messages that start with an upper-case letter are Marathon's own, or follow its style.
 
 mod rejection;
+mod remedy;
 
 use super::access::ProxyEvidence;
 use super::local_access::LocalClient;
@@ -12,14 +13,14 @@ use super::transport::reply::{self, Reply};
 use crate::artifact_store::ArtifactError;
 use bramble_core::command::Rejection;
 use bramble_core::model::{AppId, DeploymentId, GroupId, JobName, Time};
-use bramble_core::remedy::{Operation, Remedy};
+use bramble_core::remedy::Remedy;
 use bramble_master::membership::administration::AdministrationError;
 use bramble_master::propose::ProposeError;
 use bramble_master::streams::StreamError;
 use bramble_master::vault::VaultError;
 use bramble_protocol::native::ErrorResponse;
 use bramble_protocol::rest::error::{ErrorBody, FieldError};
-use bramble_protocol::settings::{ALLOW_HTTP_CREDENTIALS, turn_on};
+use bramble_protocol::settings::turn_on;
 use bramble_protocol::timestamp;
 use http::{HeaderValue, StatusCode, header};
 use std::net::IpAddr;
@@ -146,11 +147,7 @@ pub(crate) enum ApiError {
     BodyTruncated,
     #[error("this endpoint requires a connection upgrade to {0}")]
     UpgradeNeeded(&'static str),
-    #[error(
-        "requests from {peer} are not allowed: log in over HTTPS (`bramble login`) as a user (`bramble user create`), \
-         use the local socket of a master, for example over SSH, or {}",
-        turn_on("open-api")
-    )]
+    #[error("requests from {peer} are not allowed without a login")]
     AccessDenied { peer: IpAddr },
     #[error(
         "the framework is not authenticated. Send a user's credentials, or connect to 127.0.0.1 \
@@ -158,16 +155,13 @@ pub(crate) enum ApiError {
     )]
     FrameworkUnauthenticated,
     #[error(
-        "{} may not use this API, because it grants root access to the cluster: run as root \
-         (with sudo) or as the user who started the node, log in with `bramble login`, or {}",
-        describe_local_client(*who),
-        turn_on("open-api")
+        "{} may not use this API, because it grants root access to the cluster",
+        describe_local_client(*who)
     )]
     UntrustedLocal { who: LocalClient },
     #[error(
         "this request must authenticate because {}, so it may come from another host through a \
-         proxy. Send a user's password or token (create a user with `bramble user create`), or \
-         connect to localhost on the node without a proxy",
+         proxy",
         describe_proxy_evidence(*evidence)
     )]
     Proxied { evidence: ProxyEvidence },
@@ -182,14 +176,10 @@ pub(crate) enum ApiError {
     )]
     LoginRequired,
     #[error(
-        "without credentials, 127.0.0.1 can manage apps, but not users, tokens, nodes or settings. Run the CLI as root \
-         on a master without --url, or create an administrator with the setup code that `bramble up` prints"
+        "without credentials, 127.0.0.1 can manage apps, but not users, tokens, nodes or settings"
     )]
     SetupRequired,
-    #[error(
-        "this node is an agent, whose root sees only the cluster's status and its own tasks. Run the command on a \
-         master, or log in with `bramble login`"
-    )]
+    #[error("this node is an agent, whose root sees only the cluster's status and its own tasks")]
     AgentDenied,
     #[error(
         "credentials are not accepted over plain HTTP from another host, where anyone on the network can read them. \
@@ -258,10 +248,7 @@ pub(crate) enum ApiError {
     Administration(AdministrationError),
     #[error(transparent)]
     Artifact(#[from] ArtifactError),
-    #[error(
-        "backups contain all keys of the cluster. Log in as an administrator with `bramble login`, \
-         or run the command as root on a master, without --url"
-    )]
+    #[error("backups contain all keys of the cluster")]
     SocketOnly,
     #[error("failed to create backup: {0}")]
     Backup(String),
@@ -284,41 +271,6 @@ impl ApiError {
         Self::WithRemedy(self.into(), remedy)
     }
 
-    /// Returns the remedy to append to the message. The errors of other crates name their own.
-    fn remedy(&self) -> Option<Remedy> {
-        Some(match self {
-            Self::WithRemedy(_, remedy) => remedy.clone(),
-            Self::Stopped(app) => {
-                Remedy::run("start it", Operation::Start { app: app.to_string() })
-            }
-            Self::PlainCredentials => Remedy::run(
-                "if the client cannot, an administrator can allow HTTP",
-                Operation::set(ALLOW_HTTP_CREDENTIALS.name, "true"),
-            ),
-            Self::VolumeUnknown(_) => Remedy::run("list the volumes", Operation::ListVolumes),
-            Self::NotGranted { group, grants, .. } => Remedy::run(
-                "an administrator can allow it",
-                Operation::Grant { group: group.clone(), grants: grants.clone() },
-            ),
-            Self::UntrustedImage { name } => Remedy::run("load it yourself", Operation::LoadImage)
-                .and_run(
-                    "or have it pulled",
-                    Operation::RemoveImage { image: name.clone(), force: false },
-                ),
-            Self::TokenExists { user, name } => Remedy::run(
-                "choose another name, or revoke it first",
-                Operation::RemoveToken { user: user.clone(), token: name.clone(), derived: false },
-            ),
-            Self::ImageInUse { name, .. } => Remedy::outside("first remove the apps that use it")
-                .and_run(
-                    "or use force",
-                    Operation::RemoveImage { image: name.clone(), force: true },
-                ),
-            Self::AgentUnreachable { name, .. } => Remedy::outside("try again when it reconnects")
-                .and_run("if it is lost", Operation::replace_node(name)),
-            _ => return None,
-        })
-    }
     pub(crate) fn status(&self) -> StatusCode {
         use ApiError as E;
         match self {
@@ -426,18 +378,17 @@ impl ApiError {
     /// Returns the error message for the client.
     pub(crate) fn message(&self) -> String {
         match self {
-            ApiError::Propose(ProposeError::Rejected(rejection)) => rejection::message(rejection),
-            other => other.remedy().map_or_else(|| other.to_string(), |remedy| remedy.after(other)),
+            // Its message names the remedy.
+            ApiError::Translate(error) => error.to_string(),
+            ApiError::Propose(ProposeError::Rejected(rejection)) => {
+                self.remedy().after(rejection::message(rejection))
+            }
+            other => other.remedy().after(other),
         }
     }
 
     fn body(&self) -> ErrorResponse {
-        let steps = match self {
-            Self::Propose(ProposeError::Rejected(rejection)) => rejection.remedy(),
-            Self::Translate(error) => error.remedy(),
-            other => other.remedy().unwrap_or_default(),
-        };
-        ErrorResponse { message: self.message(), steps, ..<_>::default() }
+        ErrorResponse { message: self.message(), steps: self.remedy(), ..<_>::default() }
     }
 
     /// Builds the HTTP response.
@@ -636,7 +587,7 @@ mod tests {
             (
                 rejected(ProjectRejection::HasServices("shop".into()).into()),
                 409,
-                r#"{"message":"the project shop has services. Run `bramble compose -p shop down` first","steps":[{"step":"run","purpose":"","operation":{"kind":"project-down","project":"shop"}}]}"#,
+                r#"{"message":"the project shop has services. Remove them first: `bramble compose -p shop down`","steps":[{"step":"run","purpose":"remove them first","operation":{"kind":"project-down","project":"shop"}}]}"#,
             ),
             (
                 ApiError::Propose(ProposeError::NotLeader),

@@ -335,8 +335,12 @@ fn commands_with_arguments_are_typed_operations() {
         let built = commands.filter(|command| command.contains('{'));
         violations.extend(built.map(|command| format!("{}: {command}", source.path)));
     }
-    let has_remedies =
-        |path: &str| path.starts_with("common/core/src/alerts/") || path.ends_with("/what_if.rs");
+    let has_remedies = |path: &str| {
+        ["common/core/src/alerts/", "common/core/src/command/", "master/api/src/error"]
+            .iter()
+            .any(|start| path.starts_with(start))
+            || path.ends_with("/what_if.rs")
+    };
     violations.extend(uses(&["`bramble ", "\"bramble "], has_remedies));
     offending("commands that are built as text; use remedy::Operation", violations);
 }

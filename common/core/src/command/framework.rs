@@ -71,7 +71,7 @@ pub enum FrameworkRejection {
     Unknown(FrameworkId),
     #[error("framework {0} has already been removed")]
     Removed(FrameworkId),
-    #[error("too many frameworks (limit {max}). Remove one with `bramble framework rm`")]
+    #[error("too many frameworks (limit {max})")]
     Full { max: u32 },
     #[error("too many roles have a weight or a quota (limit {max}). Reset an unused role")]
     RolesFull { max: u32 },

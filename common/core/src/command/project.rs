@@ -42,25 +42,29 @@ pub enum ProjectChange {
 
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum ProjectRejection {
-    #[error("the project {0} does not exist. `bramble compose ls --all` lists the projects")]
+    #[error("the project {0} does not exist")]
     Unknown(String),
     #[error("the project has changed since this plan was made. Nothing was applied. Try again")]
     Stale,
-    #[error("the project {0} has services. Run `{remedy}` first", remedy = self.remedy())]
+    #[error("the project {0} has services")]
     HasServices(String),
-    #[error(
-        "{app} would write to the volume {volume} while {other} still does. Stop {other} first. If both are meant to run, add --force"
-    )]
+    #[error("{app} would write to the volume {volume} while {other} still does")]
     SecondWriter { app: AppId, volume: String, other: AppId },
 }
 
 impl ProjectRejection {
     pub(super) fn remedy(&self) -> Remedy {
         match self {
-            Self::HasServices(project) => {
-                Operation::ProjectDown { project: project.clone() }.into()
+            Self::HasServices(project) => Remedy::run(
+                "remove them first",
+                Operation::ProjectDown { project: project.clone() },
+            ),
+            Self::Unknown(_) => Remedy::run("list the projects", Operation::ListProjects),
+            Self::SecondWriter { other, .. } => {
+                Remedy::run("stop it first", Operation::Stop { app: other.to_string() })
+                    .and(Remedy::outside("if both are meant to run, add --force"))
             }
-            Self::Unknown(_) | Self::Stale | Self::SecondWriter { .. } => Remedy::default(),
+            Self::Stale => Remedy::default(),
         }
     }
 }

@@ -74,10 +74,7 @@ pub enum Rejection {
     VolumeInUse(VolumeId),
     #[error("node {0} is not a member of the cluster")]
     NodeUnknown(NodeId),
-    #[error(
-        "cannot remove node {0}: it is the last master. Use `bramble down` to stop the \
-         cluster"
-    )]
+    #[error("cannot remove the last master")]
     LastMaster(NodeId),
     #[error("a secret was changed concurrently")]
     SecretsChanged,
@@ -113,10 +110,7 @@ pub enum Rejection {
     NetworkExists(String),
     #[error("network '{0}' does not exist")]
     NetworkUnknown(String),
-    #[error(
-        "network '{name}' is in use by {}. Remove or change what uses it first",
-        user_list(users)
-    )]
+    #[error("network '{name}' is in use by {}", user_list(users))]
     NetworkInUse { name: String, users: Vec<AppId> },
     #[error("too many networks (limit {max}). Remove an unused network")]
     NetworksFull { max: u32 },
@@ -126,7 +120,7 @@ pub enum Rejection {
     Framework(#[from] FrameworkRejection),
     #[error(transparent)]
     Key(#[from] KeyError),
-    #[error("no backup is scheduled. Run `bramble backup schedule`")]
+    #[error("no backup is scheduled")]
     NoBackupSchedule,
     #[error(
         "a full restore needs an empty cluster, but this one has {0}. Remove it, or restore single \
@@ -143,18 +137,33 @@ pub enum Rejection {
 }
 
 impl Rejection {
-    /// Returns the remedy that the message names, which may be empty.
+    /// Returns the remedy, which may be empty.
     pub fn remedy(&self) -> Remedy {
         match self {
             Self::Project(rejection) => rejection.remedy(),
-            Self::Volume(VolumeRejection::Unknown(_)) => Operation::ListVolumes.into(),
-            Self::NoBackupSchedule => Operation::ScheduleBackups.into(),
+            Self::Volume(VolumeRejection::Unknown(_)) => {
+                Remedy::run("list the volumes", Operation::ListVolumes)
+            }
+            Self::Volume(VolumeRejection::InUse { users, .. })
+            | Self::NetworkInUse { users, .. } => remove_users(users),
+            Self::Framework(FrameworkRejection::Full { .. }) => {
+                Remedy::run("remove one", Operation::RemoveFramework)
+            }
+            Self::LastMaster(_) => {
+                Remedy::run("to stop the cluster, run on that node", Operation::StopNode)
+            }
+            Self::NoBackupSchedule => Remedy::run("schedule one", Operation::ScheduleBackups),
             _ => Remedy::default(),
         }
     }
 }
 
-/// Lists the first few apps, pods and jobs.
+fn remove_users(users: &[AppId]) -> Remedy {
+    let change = Remedy::edit("first change what uses it");
+    let Some(app) = users.iter().find(|id| id.owner().is_app()) else { return change };
+    change.and_run("or remove that", Operation::Remove { app: app.to_string(), group: false })
+}
+
 pub(super) fn user_list(users: &[AppId]) -> String {
     const LISTED_MAX: usize = 5;
     let name = |id: &AppId| id.owner().to_string();

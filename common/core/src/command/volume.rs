@@ -112,16 +112,13 @@ pub struct FoundVolume {
 
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum VolumeRejection {
-    #[error("volume '{0}' does not exist. Run `bramble volume ls` to list volumes")]
+    #[error("volume '{0}' does not exist")]
     Unknown(String),
     #[error("volume '{0}' already exists")]
     Exists(String),
     #[error("too many volumes (limit {max}). Remove an unused volume")]
     Full { max: u32 },
-    #[error(
-        "volume '{name}' is in use by {}. Remove or change what uses it first",
-        user_list(users)
-    )]
+    #[error("volume '{name}' is in use by {}", user_list(users))]
     InUse { name: String, users: Vec<AppId> },
     #[error("a {operation} of volume '{name}' is in progress")]
     Busy { name: String, operation: String },

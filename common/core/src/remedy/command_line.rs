@@ -30,6 +30,7 @@ impl Operation {
             Self::Events { node } => new("events --node").arg(node),
 
             Self::Start { app } => new("start").arg(app),
+            Self::Stop { app } => new("stop").arg(app),
             Self::Restart { app } => new("restart").arg(app),
             Self::Scale { app, instances } => new("scale").pair(app, &instances.to_string()),
             Self::Remove { app, group } => new("rm").flag("--group", *group).arg(app),
@@ -48,6 +49,9 @@ impl Operation {
             Self::JobLogs { job, follow } => new("job logs").arg(job).flag("-f", *follow),
             Self::JobHistory { job } => new("job history").arg(job),
 
+            Self::ListProjects => new("compose ls --all"),
+            Self::ProjectUp => new("compose up -d"),
+            Self::StopProject => new("compose stop"),
             Self::ProjectDown { project } => compose(project, "down"),
             Self::ForgetProject { project } => compose(project, "forget"),
             Self::ProjectHistory { project } => compose(project, "history"),
@@ -95,6 +99,9 @@ impl Operation {
             }
             Self::AllowApp => new("node set NODE --run APP"),
             Self::ListDisks { node } => new("os disks").arg(node),
+            Self::ListMasters => new("node masters"),
+            Self::StopNode => new("down"),
+            Self::ShutDown { node } => new("os shutdown --force").arg(node),
             Self::CheckKernel => new("check-kernel"),
             Self::CheckNetwork => new("network check"),
             Self::StartTrial => new("up --isolation none"),
@@ -132,9 +139,14 @@ impl Operation {
                 new("image rm").flag("--force", *force).arg(image)
             }
             Self::PruneImages => new("image prune"),
+            Self::ListRegistries => new("registry ls"),
+            Self::RemoveFramework => new("framework rm NAME"),
             Self::TestNotification => new("notification test"),
 
             Self::Login { url } => new("login").arg(url),
+            Self::DiscoverAndLogIn => new("login"),
+            Self::CreateUser => new("user create NAME ROLE"),
+            Self::ListGrants => new("grant ls"),
             Self::SetPassword { user } => new("user passwd").arg(user),
             Self::CreateAgentToken => new("token create"),
             Self::RotateJoinToken => new("token rotate"),

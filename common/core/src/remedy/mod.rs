@@ -67,6 +67,9 @@ impl Remedy {
 
     /// Returns an error message: the problem, and the remedy as a second sentence.
     pub fn after(&self, problem: impl fmt::Display) -> String {
+        if self.is_empty() {
+            return problem.to_string();
+        }
         let mut text = self.to_string();
         if let Some(first) = text.get_mut(..1) {
             first.make_ascii_uppercase();

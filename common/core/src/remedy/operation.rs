@@ -26,6 +26,9 @@ pub enum Operation {
     Start {
         app: String,
     },
+    Stop {
+        app: String,
+    },
     Restart {
         app: String,
     },
@@ -76,6 +79,10 @@ pub enum Operation {
         job: String,
     },
 
+    ListProjects,
+    /// In the project's directory.
+    ProjectUp,
+    StopProject,
     ProjectDown {
         project: String,
     },
@@ -164,6 +171,12 @@ pub enum Operation {
     ListDisks {
         node: String,
     },
+    ListMasters,
+    /// On the node.
+    StopNode,
+    ShutDown {
+        node: String,
+    },
     CheckKernel,
     CheckNetwork,
     StartTrial,
@@ -222,11 +235,17 @@ pub enum Operation {
         force: bool,
     },
     PruneImages,
+    ListRegistries,
+    RemoveFramework,
     TestNotification,
 
     Login {
         url: String,
     },
+    /// Finds the cluster on the local network.
+    DiscoverAndLogIn,
+    CreateUser,
+    ListGrants,
     SetPassword {
         user: String,
     },

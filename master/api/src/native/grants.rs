@@ -7,6 +7,7 @@ use crate::error::ApiError;
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::model::{GRANTS_MAX, Grant};
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_protocol::native::{GrantChange, GrantView};
 
 pub(crate) fn list(call: &RequestContext) -> Result<Vec<GrantView>, ApiError> {
@@ -34,9 +35,8 @@ pub(crate) async fn change(call: &RequestContext, body: Body) -> Result<(), ApiE
     if let Some(absent) =
         remove.iter().find(|grant| all.get(&group).is_none_or(|own| !own.contains(grant)))
     {
-        return Err(ApiError::Argument(format!(
-            "{group} does not have the grant {absent}. See `bramble grant ls`"
-        )));
+        let error = ApiError::Argument(format!("{group} does not have the grant {absent}"));
+        return Err(error.with_remedy(Remedy::run("list the grants", Operation::ListGrants)));
     }
     if !add.is_empty() && all.values().flatten().count() + add.len() > GRANTS_MAX {
         return Err(invalid("add", format!("a cluster has at most {GRANTS_MAX} grants")));

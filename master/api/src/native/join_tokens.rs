@@ -11,6 +11,7 @@ use bramble_core::command::Command;
 use bramble_core::model::{
     DAY_MS, IssuedToken, JOIN_TOKENS_MAX, OverlayTransport, RestrictionChange, TokenRole,
 };
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_core::units::parse_duration;
 use bramble_net::JoinToken;
 use bramble_protocol::native::{AgentTokenRequest, JoinTokenRequest, NEVER_EXPIRES, Token};
@@ -86,12 +87,10 @@ pub(crate) async fn issue(
     if ttl_ms.is_none()
         && call.api().store.read(|state| state.lasting_tokens(role)) >= JOIN_TOKENS_MAX
     {
-        return Err(invalid(
-            "ttl",
-            format!(
-                "{JOIN_TOKENS_MAX} tokens never expire already. Reuse one, or run `bramble token rotate`"
-            ),
-        ));
+        let error = ApiError::Argument(format!("{JOIN_TOKENS_MAX} tokens never expire already"));
+        return Err(
+            error.with_remedy(Remedy::run("reuse one, or revoke all", Operation::RotateJoinToken))
+        );
     }
     commit(call, role, ttl_ms, None).await
 }

@@ -7,6 +7,7 @@ use bramble_core::alerts::AlertSubject;
 use bramble_core::command::Command;
 use bramble_core::model::{NodeId, NodeRole, NodeTombstone, State, is_contents_secret};
 use bramble_core::model::{REGISTRY_SECRETS_PREFIX, RegistryName};
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_master::node_tls::replace_https_ca;
 use bramble_protocol::native::RotatedKeys;
 use bramble_protocol::settings::REGISTRY_PROXY;
@@ -54,11 +55,12 @@ pub(crate) async fn rotate_keys(
         change::commit(call, Command::RequestRotation).await?;
     }
     if !holds_within(call, ROTATION_TIMEOUT, |state| !state.is_rotation_due()).await {
-        return Err(ApiError::Argument(
-            "the rotation waits for a majority of all masters. Start or remove those that \
-    `bramble node masters` shows as down, and run the command again"
-                .into(),
-        ));
+        let remedy = Remedy::run(
+            "start or remove those that are down, and try again",
+            Operation::ListMasters,
+        );
+        return Err(ApiError::Argument("the rotation waits for a majority of all masters".into())
+            .with_remedy(remedy));
     }
     let mut report = match lost {
         Some(node) => {

@@ -10,6 +10,7 @@ use crate::error::ApiError;
 use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_core::model::{AgentId, NodeRole, State};
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_master::streams::StreamError;
 use bramble_protocol::message::{
     DiskChange, DiskUse, OsDisks, OsReply, OsRequest, OsSlots, StreamRequest,
@@ -118,11 +119,13 @@ pub(crate) async fn shut_down(
     let (id, view) = find_node(call, name)?;
     let has_others = call.api().store.read(|state| state.nodes.len() > 1);
     if has_others && !force && MasterView::needed_for_quorum(&masters(call), id.as_str()) {
-        return Err(ApiError::Node(format!(
-            "without {}, the cluster loses quorum, and its other nodes can no longer be managed. Shut \
-             down all nodes at once, or run `bramble os shutdown --force`",
+        let problem = format!(
+            "without {}, the cluster loses quorum, and its other nodes can no longer be managed",
             view.host
-        )));
+        );
+        let remedy = Remedy::outside("shut down all nodes at once")
+            .and_run("or", Operation::ShutDown { node: view.host });
+        return Err(ApiError::Node(problem).with_remedy(remedy));
     }
     change(call, &id, OsRequest::ShutDown).await?;
     Ok(view)

@@ -7,6 +7,7 @@ use crate::error::ApiError;
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::model::{RegistryName, State};
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_master::registries::{access, check};
 use bramble_master::vault::Vault;
 use bramble_protocol::message::RegistryAccess;
@@ -111,9 +112,10 @@ pub(crate) async fn remove(
     call.api().store.read(|state| names.retain(|name| state.secrets.contains_key(name)));
     if names.is_empty() {
         let what = if keep_ca { "login" } else { "login or CA" };
-        return Err(ApiError::Argument(format!(
-            "the cluster has no {what} for {registry}. See `bramble registry ls`"
-        )));
+        let error = ApiError::Argument(format!("the cluster has no {what} for {registry}"));
+        return Err(
+            error.with_remedy(Remedy::run("list the registries", Operation::ListRegistries))
+        );
     }
     for name in names {
         change::commit(call, Command::RemoveSecret { name }).await?;

@@ -7,6 +7,7 @@ use bramble_core::command::Command;
 use bramble_core::model::{
     AgentId, AppPolicy, GroupId, Label, Published, Restriction, RestrictionChange,
 };
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_net::split_address;
 use bramble_protocol::native::RestrictionView;
 
@@ -41,7 +42,14 @@ pub(super) fn command(
     patch: RestrictionView,
 ) -> Result<Command, ApiError> {
     let current = call.api().store.read(|state| state.restricted.get(agent_id).cloned());
-    let mut restriction = current.ok_or_else(|| ApiError::Argument("this node is not restricted: it runs and serves every app. A restricted agent joins with a token from `bramble token create`".into()))?;
+    let mut restriction = current.ok_or_else(|| {
+        let remedy = Remedy::run(
+            "a restricted agent joins with its own kind of token",
+            Operation::CreateAgentToken,
+        );
+        ApiError::Argument("this node is not restricted: it runs and serves every app".into())
+            .with_remedy(remedy)
+    })?;
     if [&patch.run, &patch.publish].into_iter().flatten().any(|items| items.len() > ITEMS_MAX) {
         return Err(invalid("restriction", format!("a list has at most {ITEMS_MAX} items")));
     }

@@ -266,6 +266,34 @@ async fn a_viewers_event_stream_has_no_values() {
 }
 
 #[tokio::test]
+async fn an_old_run_container_is_listed_with_the_others_on_the_bridge() {
+    let node = bootstrapped().await;
+    for (id, labels) in [("cache", json!({"BRAMBLE_SERVICE": "cluster"})), ("web", json!({}))] {
+        let mut app = json!({"id": id, "labels": labels, "networks": [{"mode": "container/bridge"}],
+            "container": {"docker": {"image": id}, "portMappings": [{"containerPort": 80, "hostPort": 0}]}});
+        app["labels"]["BRAMBLE_LIFECYCLE"] = "docker".into();
+        assert_eq!(root(&node, "POST", APPS, &app).await.status, 201);
+    }
+    let notes = node.get("/v1/bramble/status").await.json()["notes"].take();
+    assert_eq!(
+        notes[0]["steps"][0]["operation"],
+        json!({"kind": "remove", "app": "/cache", "group": false})
+    );
+    assert!(notes[0]["steps"][1]["advice"].as_str().unwrap().ends_with("too: /web"), "{notes}");
+}
+
+#[tokio::test]
+async fn a_refusal_names_the_group_of_its_user() {
+    let node = bootstrapped().await;
+    let user = json!({"password": "long-password", "rights": {"/joe": "deploy"}});
+    assert_eq!(root(&node, "PUT", "/v1/bramble/users/joe", &user).await.status, 201);
+    let refused =
+        with(&node, &basic("joe", "long-password"), "POST", APPS, r#"{"id": "a", "cmd": "true"}"#)
+            .await;
+    assert!(refused.status == 403 && refused.text.contains("has a role for /joe"), "{refused:?}");
+}
+
+#[tokio::test]
 async fn a_service_port_is_not_shared_with_another_app() {
     let node = Node::start().await;
     let create = async |id: &str, mapping: Value| {

@@ -29,12 +29,9 @@ pub enum AdministrationError {
     Ambiguous { name: String, candidates: Vec<String> },
     #[error("the cluster has no leader right now. Try again")]
     NoLeader,
-    #[error(
-        "no other master can take over as the leader. Wait until `bramble node masters` shows \
-         one that is ready"
-    )]
+    #[error("no other master can take over as the leader")]
     NoSuccessor,
-    #[error("cannot remove the only voter. Wait until `bramble node masters` shows another voter")]
+    #[error("cannot remove the only voter")]
     OnlyVoter,
     #[error("the leader did not complete the request: {0}")]
     Refused(String),

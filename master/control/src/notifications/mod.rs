@@ -31,9 +31,7 @@ const HEARTBEAT_REMEDY: &str = "check the setting heartbeat-url, and test it";
 
 #[derive(Debug, Error)]
 pub enum NotificationError {
-    #[error(
-        "neither webhook nor heartbeat-url is set. Set one with `bramble settings webhook=URL`"
-    )]
+    #[error("neither webhook nor heartbeat-url is set")]
     NotConfigured,
     #[error(
         "the request to the webhook failed: {0}. Check the settings webhook and webhook-format"

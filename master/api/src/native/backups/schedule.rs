@@ -13,6 +13,7 @@ use bramble_core::jobs;
 use bramble_core::model::{
     BACKUP_JOB, BackupOptions, BackupSettings, JobName, Repository, Retention, State, Time,
 };
+use bramble_core::remedy::{Operation, Remedy};
 use bramble_master::backup::offsite::{self, BackupSecret};
 use bramble_master::propose::ProposeError;
 use bramble_protocol::backup::DEFAULT_IMAGE;
@@ -115,10 +116,15 @@ pub(crate) async fn change_schedule(
     {
         if patch.repository.is_some_and(|text| without_password(text.trim()) != current.repository)
         {
+            let remedy = Remedy::run(
+                "to restore from another repository, first run",
+                Operation::UnscheduleBackups,
+            );
             return Err(ApiError::Volume(format!(
-                "this cluster backs up to {}. To restore from another repository, run `bramble backup unschedule` first",
+                "this cluster backs up to {}",
                 current.repository
-            )));
+            ))
+            .with_remedy(remedy));
         }
         return get_schedule(call);
     }
