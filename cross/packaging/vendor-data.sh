@@ -80,6 +80,16 @@ install_node() {
     sh "$self.sh" --from "$from" --dirty-limit auto ${token:+--token "$token"} ${join:+--join "$join"}
 }
 
+# cloud-init keeps copies of this file. One is a pickle, so the replacement must have the same length.
+erase_token() {
+    secret=${token##*-}
+    [ -n "$secret" ] || return 0
+    zeros=$(printf %s "$secret" | tr -c 0 0)
+    grep -rlsF "$secret" /var/lib/cloud /run/cloud-init | while read -r copy; do
+        LC_ALL=C sed -i "s/$secret/$zeros/g" "$copy"
+    done
+}
+
 if [ "${1:-}" != install ]; then
     schedule
 elif enable_memory_cgroup; then
@@ -89,6 +99,7 @@ else
     install_node
     systemctl disable bramble-setup.service
     # Every user can read the boot partition, and the file has the secrets.
-    ! grep -qs bramble-setup /boot/firmware/vendor-data || rm /boot/firmware/vendor-data
+    ! grep -qs bramble-setup /boot/firmware/vendor-data || shred -n 1 -u /boot/firmware/vendor-data
+    erase_token
     rm -f "$unit" "$self" "$self.sh" "$self.sums"
 fi

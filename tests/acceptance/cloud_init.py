@@ -52,8 +52,12 @@ def run(work: pathlib.Path) -> None:
     lan.start_registry()
     pi = boot_pi(lan, "amd64")
     client = claim(pi)
-    vm = boot_vm(lan, pi.ssh("bramble token").strip())
+    token = pi.ssh("bramble token").strip()
+    vm = boot_vm(lan, token)
     deploy_project(lan, client, {"pi": "amd64", "vm": "amd64"})
+    # The data source itself belongs to the provider.
+    search = f"grep -rlsF {token.rsplit('-', 1)[1]} /etc /var/lib /var/log /run/cloud-init"
+    until("a host without the token", lambda: vm.try_ssh(search), lambda done: done.returncode == 1)
     for host in (pi, vm):
         package.trust_registry(host)
     open_firewall(vm, client)

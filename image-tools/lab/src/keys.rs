@@ -15,7 +15,7 @@ pub struct Keys {
     pub token: String,
     /// It is `token` in a lab that an earlier release has created.
     pub agent_token: String,
-    /// The unmodified bootstrap file, or `None` when joining an existing cluster .
+    /// The unmodified bootstrap file, or `None` when joining an existing cluster.
     pub bootstrap_file: Option<Vec<u8>>,
     /// The lab's SSH public key.
     pub ssh: String,
