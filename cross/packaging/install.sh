@@ -157,6 +157,19 @@ install_binary() {
     have nft || echo "warning: install nftables; without it, containers cannot reach other hosts" >&2
 }
 
+# Overwrites the token in the command line of this shell and of its sudo, where local users and the journal read it.
+hide_token() {
+    pid=$$
+    while [ -n "$token" ]; do
+        stat=$(sed 's/.*) //' "/proc/$pid/stat")
+        offset=$(echo "$token" | grep -aboFf - "/proc/$pid/cmdline" | cut -d : -f 1 | head -n 1)
+        [ -z "$offset" ] || printf %s "$token" | tr -c x x |
+            dd of="/proc/$pid/mem" bs=1 seek=$(($(echo "$stat" | cut -d ' ' -f 46) + offset)) conv=notrunc || return 0
+        pid=$(echo "$stat" | cut -d ' ' -f 2)
+        grep -qx sudo "/proc/$pid/comm" || return 0
+    done
+}
+
 # Replaces both settings, because the address of an earlier cluster is useless with a new token.
 set_cluster() {
     sed -i -E '/^[[:space:]]*(token|join) *=/d' "$config"
@@ -216,6 +229,7 @@ start_service() {
 main() {
     parse "$@"
     [ "$(id -u)" -eq 0 ] || fail "run this script as root"
+    hide_token 2>/dev/null
     [ "$start" = no ] || [ -d /run/systemd/system ] ||
         fail "systemd is not running; use --no-start, then run 'bramble up' yourself"
     from=${from:-$(dirname "$0")}

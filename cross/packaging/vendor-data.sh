@@ -85,8 +85,8 @@ erase_token() {
     secret=${token##*-}
     [ -n "$secret" ] || return 0
     zeros=$(printf %s "$secret" | tr -c 0 0)
-    grep -rlsF "$secret" /var/lib/cloud /run/cloud-init | while read -r copy; do
-        LC_ALL=C sed -i "s/$secret/$zeros/g" "$copy"
+    echo "$secret" | grep -rlsFf - /var/lib/cloud /run/cloud-init | while read -r copy; do
+        echo "s/$secret/$zeros/g" | LC_ALL=C sed -i -f - "$copy"
     done
 }
 
