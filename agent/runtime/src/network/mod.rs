@@ -30,8 +30,8 @@ pub use routed::OverlayLink;
 pub use self_test::{check_links, self_test};
 
 use bramble_core::model::{HostAlert, PublishedPort, SubnetAssignment, TaskId};
-use bramble_net::NetlinkError;
 use bramble_net::overlay::task_interface;
+use bramble_net::{Firewall, NetlinkError};
 use bridge::{Bridge, subnet_is_acceptable};
 use namespace::Namespace;
 use parking_lot::Mutex;
@@ -105,6 +105,8 @@ pub struct Network {
     publish_mode: PublishMode,
     /// `None` until the first task needs it.
     bridge: tokio::sync::Mutex<Option<Arc<Bridge>>>,
+    /// The host's rules, until the bridge exists and reads them itself.
+    firewall: tokio::sync::Mutex<Firewall>,
     tasks: Mutex<BTreeMap<TaskId, Attachment>>,
     published: watch::Sender<PortMaps>,
     namespaces: Semaphore,
@@ -150,6 +152,7 @@ impl Network {
             config,
             publish_mode,
             bridge: tokio::sync::Mutex::new(None),
+            firewall: <_>::default(),
             tasks: Mutex::new(BTreeMap::new()),
             published: watch::Sender::default(),
             namespaces: Semaphore::new(NAMESPACES_MAX),
@@ -341,7 +344,12 @@ impl Network {
 
     /// Returns alerts for problems that break container networking. Empty until the bridge exists.
     pub async fn alerts(&self) -> Vec<HostAlert> {
-        let Some(bridge) = self.bridge.lock().await.clone() else { return Vec::new() };
+        let bridge = self.bridge.lock().await.clone();
+        let Some(bridge) = bridge else {
+            let mut firewall = self.firewall.lock().await;
+            firewall.refresh().await;
+            return firewall.alerts_before_first_task(&self.config.bridge);
+        };
         let mut alerts = bridge.publishing.alerts().await;
         alerts.extend(self.route_losses.lock().alert().into_iter().chain(self.forwarding.alert()));
         alerts

@@ -150,6 +150,14 @@ impl Firewall {
             .collect()
     }
 
+    /// Like [`Firewall::alerts`], while the rules for Docker's chain have not been added yet.
+    pub fn alerts_before_first_task(&self, bridge: &str) -> Vec<HostAlert> {
+        let has_docker = self.chains.iter().any(|chain| chain.name == DOCKER_CHAIN);
+        let mut alerts = self.alerts(bridge);
+        alerts.retain(|alert| !has_docker || alert.kind != HostAlertKind::ForwardBlocked);
+        alerts
+    }
+
     /// Returns an alert if the packets that plain routing brings from other nodes are dropped.
     pub fn inbound_alert(&self) -> Option<HostAlert> {
         self.alert(Path::Inbound, ALL_INTERFACES)
@@ -457,6 +465,11 @@ mod tests {
             "ufw route allow in on bramble0 && ufw route allow in on bramble-+ && ufw route allow out on bramble-+",
         ];
         assert_eq!(commands(parse_legacy(ufw)), expected);
+        let with_docker =
+            parse_legacy(&format!("{ufw}-N DOCKER-USER\n-A FORWARD -j DOCKER-USER\n"));
+        let early = Firewall { chains: with_docker, ..Firewall::default() }
+            .alerts_before_first_task("bramble0");
+        assert_eq!(Vec::from_iter(early.iter().map(|alert| &alert.command)), expected[..1]);
         let for_bridge = format!("{ufw}-A ufw-user-input -i bramble0 -j ACCEPT\n");
         assert_eq!(commands(parse_legacy(&for_bridge))[0], "ufw allow in on bramble-+");
         let opened = format!("{ufw}-A ufw-user-input -i bramble+ -j ACCEPT\n");
