@@ -353,7 +353,8 @@ fn permission_denied(login: &Login, role: Role, path: &str) -> ApiError {
         && role != Role::Admin
     {
         place += &format!(
-            ", but has a role for {group}. Put apps, secrets and volumes in that group. Jobs and foreground runs belong to none"
+            ", but has a role for {group}. Use that group instead: in the name of an app or secret ({group}/NAME), as the \
+             name of a project, or as the group of a volume. Jobs and foreground runs belong to no group"
         );
     }
     ApiError::PermissionDenied { user: login.name.clone(), needed, place }

@@ -422,7 +422,7 @@ impl ApiError {
             ),
             _ => reply::json(status, &self.body()),
         };
-        match self {
+        match if let ApiError::WithRemedy(cause, _) = self { cause } else { self } {
             ApiError::UpgradeNeeded(protocol) => {
                 response.headers_mut().insert(header::UPGRADE, HeaderValue::from_static(protocol));
             }

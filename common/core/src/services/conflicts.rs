@@ -16,9 +16,9 @@ struct FixedPorts {
 }
 
 impl FixedPorts {
-    /// A load balancer on the host's network listens on other apps' service ports on purpose.
+    /// A load balancer on the host's network requires other apps' service ports on purpose.
     fn of(state: &State, app: &App) -> Self {
-        if app.is_host_network() || app.has_released_ports() {
+        if (app.is_host_network() && app.require_ports) || app.has_released_ports() {
             return Self::default();
         }
         let each = |(number, protocol)| transports(protocol).map(move |udp| (number, udp));

@@ -263,9 +263,10 @@ async fn serve_without_leader(
     let is_read = dispatch::is_read(&call.method) || served_by == ServedBy::Task;
     if !is_read || !can_serve {
         return Err(match rejection {
-            Some(rejection) if is_read => ApiError::NoMaster(rejection.message()),
             Some(rejection) => {
-                ApiError::NoMaster(format!("no changes were made: {}", rejection.message()))
+                let prefix = if is_read { "" } else { "no changes were made: " };
+                ApiError::NoMaster(format!("{prefix}{}", rejection.reason()))
+                    .with_remedy(rejection.remedy())
             }
             None => ApiError::NoMaster(api.no_leader_reason().await),
         });

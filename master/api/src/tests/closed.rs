@@ -258,6 +258,7 @@ async fn a_viewers_event_stream_has_no_values() {
             let frame = events.frame().await.unwrap().unwrap().into_data().unwrap();
             text += str::from_utf8(&frame).unwrap();
         }
+        assert_eq!(text.contains("127.0.0.1"), role == "operate", "{text}");
         assert!(
             text.contains(expected) && text.contains(PLANTED) == (expected == PLANTED),
             "{text}"
@@ -316,6 +317,10 @@ async fn a_service_port_is_not_shared_with_another_app() {
         let app = json!({"id": colour, "labels": labels, "networks": [{"mode": "container/bridge"}],
             "container": {"docker": {"image": "web"}, "portMappings": [{"containerPort": 80}]}});
         assert_eq!(root(&node, "POST", APPS, &app).await.status, 201);
+    }
+    for (is_balancer, status) in [(false, 422), (true, 201)] {
+        let app = json!({"id": "host", "cmd": "true", "portDefinitions": [{"port": 8001}], "requirePorts": is_balancer});
+        assert_eq!(root(&node, "POST", APPS, &app).await.status, status);
     }
     // As in Marathon, these run on different nodes.
     assert_eq!(create("c", port("hostPort", 8002)).await.status, 201);

@@ -72,7 +72,7 @@ impl Notice {
         self.frame.get_or_init(|| self.write(PlanFormat::Light)).clone()
     }
 
-    /// Like [`Notice::frame`], without commands and the values of variables. A definition that no deployment has is left out.
+    /// Like [`Notice::frame`], without commands, the values of variables and the addresses of clients. A definition that no deployment has is left out.
     pub fn masked_frame(&self, format: PlanFormat) -> Option<Bytes> {
         let has_plan = format == PlanFormat::Heavy && self.deployment.is_some();
         let masked_deployment = || {
@@ -82,7 +82,15 @@ impl Notice {
         };
         let mut body = self.body.clone();
         match &mut body {
-            EventBody::ApiPost { app_definition, .. } => {
+            EventBody::Subscribe { client_ip: address, .. }
+            | EventBody::Unsubscribe { client_ip: address, .. }
+            | EventBody::PodCreated { client_ip: address, .. }
+            | EventBody::PodUpdated { client_ip: address, .. }
+            | EventBody::PodDeleted { client_ip: address, .. }
+            | EventBody::StreamAttached { remote_address: address }
+            | EventBody::StreamDetached { remote_address: address } => address.clear(),
+            EventBody::ApiPost { app_definition, client_ip, .. } => {
+                client_ip.clear();
                 let id = AppId::new(&*app_definition.id);
                 **app_definition = canonical(masked_deployment()?.target.apps.get(&id)?);
             }

@@ -11,7 +11,9 @@ use crate::native::{open, stream_permit};
 use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_core::command::{Rejection, VolumeChange, VolumeRejection};
-use bramble_core::model::{AgentId, OperationKind, Snapshot, SnapshotId, VolumeId, VolumeRecord};
+use bramble_core::model::{
+    AgentId, OperationKind, Snapshot, SnapshotId, VolumeFormat, VolumeId, VolumeRecord,
+};
 use bramble_core::remedy::{Operation, Remedy};
 use bramble_core::volumes::{copies, report_of, snapshot_holder};
 use bramble_master::streams::AgentStream;
@@ -306,6 +308,13 @@ pub(crate) async fn take_snapshot(
     name: &str,
 ) -> Result<SnapshotView, ApiError> {
     let target = Target::find(call, name)?;
+    if target.volume.format == VolumeFormat::Directory {
+        let remedy =
+            Remedy::run("to replicate it", Operation::ProtectVolume { volume: name.into() });
+        return Err(
+            ApiError::Volume("only replicated volumes have snapshots".into()).with_remedy(remedy)
+        );
+    }
     let mut stream = target.open(target.owner()?, VolumeRequest::TakeSnapshot).await?;
     let host =
         target.owner().map(|owner| call.api().store.read(|state| state.agent_name(owner)))?;
