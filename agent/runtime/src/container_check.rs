@@ -137,6 +137,7 @@ impl ContainerCheck {
             image,
             sandbox: self.files.join("sandbox"),
             work_dir: self.work_dir.clone(),
+            layer: None,
             hostname: TASK_ID.into(),
             volumes: <_>::default(),
             external: <_>::default(),

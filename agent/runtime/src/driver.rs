@@ -280,12 +280,20 @@ impl Driver for ContainerDriver {
         self.sandboxes.work_dir(task_id).map(read).unwrap_or_default()
     }
 
+    fn retain_layers(&self, ids: BTreeSet<TaskId>) {
+        self.sandboxes.layers.retain(ids);
+    }
+
     async fn sweep(&self, keep: BTreeSet<TaskId>, listed_at: std::time::Instant) {
-        let sandboxes = self.sandboxes.clone();
-        let swept = tokio::task::spawn_blocking(move || sandboxes.sweep(&keep, listed_at)).await;
+        let (sandboxes, runtime) = (self.sandboxes.clone(), self.runtime.clone());
+        let sweep = move || {
+            sandboxes.sweep(&keep, listed_at)?;
+            sandboxes.layers.sweep(|| runtime.layers_in_use())
+        };
+        let swept = tokio::task::spawn_blocking(sweep).await;
         if let Ok(Err(error)) = swept {
             let error: &dyn Error = &error;
-            tracing::warn!(error, "failed to remove old sandboxes");
+            tracing::warn!(error, "failed to remove the files of old tasks");
         }
     }
 
@@ -400,7 +408,10 @@ impl ContainerDriver {
             None if bridged => assignment.instance_id.hostname(),
             None => self.name.clone(),
         };
+        let layer = assignment.spec.layer.as_ref().zip(image.as_ref());
+        let layer = layer.map(|(id, image)| self.sandboxes.layers.prepare(id, &image.layers));
         Ok(Launch {
+            layer: layer.transpose().map_err(|error| failed(&error))?,
             image: image.map(launch_image),
             sandbox,
             work_dir,

@@ -3,11 +3,13 @@
 //!
 //! Owns their names and garbage collection. Never touches the directories of a running task.
 
+mod layers;
 mod log;
 mod merged_log;
 mod retention;
 pub mod work_root;
 
+pub use layers::Layers;
 pub use log::{LogError, LogReader};
 pub use merged_log::MergedLog;
 
@@ -63,6 +65,7 @@ pub enum SandboxError {
 pub struct Sandboxes {
     sandboxes: PathBuf,
     work: PathBuf,
+    pub layers: Layers,
     /// When this process created each sandbox, on a monotonic clock, until the next sweep.
     created_at: Arc<Mutex<BTreeMap<TaskId, Instant>>>,
     /// The sandboxes that no task uses. They do not change, so each is measured once.
@@ -80,7 +83,14 @@ impl Sandboxes {
         let work_dir = work_root.join(work_root::WORK_DIR);
         create(&sandboxes, MODE_PRIVATE)?;
         create(&work_dir, MODE_PRIVATE)?;
-        Ok(Self { sandboxes, work: work_dir, created_at: Arc::default(), exited: Arc::default() })
+        let layers = Layers::open(&work_dir)?;
+        Ok(Self {
+            sandboxes,
+            work: work_dir,
+            layers,
+            created_at: Arc::default(),
+            exited: Arc::default(),
+        })
     }
 
     /// Returns the path of a task's sandbox, whether or not it exists.

@@ -26,6 +26,8 @@ pub enum Gate {
     /// Clients need credentials and TLS, join tokens have roles and expire, and a route is served outside the
     /// cluster only if its restrictions are applied.
     ClosedByDefault,
+    /// A container with Docker's lifecycle keeps its writable layer when it restarts.
+    RetainedLayers,
 }
 
 impl Gate {

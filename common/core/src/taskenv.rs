@@ -345,6 +345,7 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
         secret_files: app.policy().secret_files(),
         required_paths: required_paths(app),
         network_of: task.network_of.clone(),
+        layer: instance.layer.as_ref().map(|layer| layer.id.clone()),
     }
 }
 

@@ -222,7 +222,15 @@ pub struct ExecSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootFs {
     /// Overlay of read-only layers (topmost first) with a private upper directory.
-    Overlay { layers: Vec<String>, upper: String, work: String, mountpoint: String },
+    Overlay {
+        layers: Vec<String>,
+        upper: String,
+        work: String,
+        mountpoint: String,
+        /// The upper directory outlasts the task.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_retained: bool,
+    },
     /// A directory prepared by the agent and used as is, for command tasks.
     Directory { path: String },
 }

@@ -25,7 +25,7 @@ use bramble_core::services::{
     AcmeChallenge, ClusterNetwork, Members, NodeAddress, Service, ServiceTable,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Maximum number of images that an agent reports, newest first.
@@ -390,6 +390,9 @@ pub struct AssignmentSet {
     /// An agent that has lost its ledger resumes from these numbers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reported: BTreeMap<TaskId, u32>,
+    /// All writable layers to keep, also those of stopped containers. `None` changes nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub layers: Option<BTreeSet<TaskId>>,
 }
 
 /// Identifies one status update of a task.

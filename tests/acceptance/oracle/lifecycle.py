@@ -56,7 +56,9 @@ def restart(p: Project) -> None:
     p.run("stop")
     p.see("stopped", p.running())
     p.run("start")
-    p.see("started", p.shell("a", IDENTITY) == before)
+    p.see("started", (p.shell("a", IDENTITY) == before, p.succeeds("a", "test -e /tmp/layer")))
+    p.run("up", "-d", "--force-recreate")
+    p.see("recreated", p.succeeds("a", "test -e /tmp/layer"))
 
 
 @scenario

@@ -15,6 +15,7 @@ mod clock;
 mod commands;
 mod compose_data;
 pub(crate) mod compose_files;
+mod compose_layer;
 mod compose_safety;
 mod container_check;
 mod containers;

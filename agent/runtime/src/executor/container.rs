@@ -83,7 +83,7 @@ pub fn create(
     let bundle = task_dir.join(BUNDLE_DIR);
     write_bundle(&bundle, &config)?;
     chown_sandbox(&spec.sandbox, &identity);
-    rootfs::restore_directory_owners(&root, &spec.owners);
+    rootfs::restore_directory_owners(&spec.rootfs, &root, &spec.owners);
     let mut seeded = Vec::new();
     for (directory, container_path) in &spec.seeds {
         let filled = seed::fill(&root, Path::new(container_path), Path::new(directory));

@@ -26,8 +26,8 @@ const LINKS_MAX: u32 = 40;
 pub fn mount_root(rootfs: &RootFs, task_dir: &Path) -> Result<PathBuf, ExecutorError> {
     match rootfs {
         RootFs::Directory { path } => Ok(PathBuf::from(path)),
-        RootFs::Overlay { layers, upper, work: work_dir, mountpoint } => {
-            mount_overlay(layers, upper, work_dir, mountpoint, task_dir)?;
+        RootFs::Overlay { layers, upper, work: work_dir, mountpoint, is_retained } => {
+            mount_overlay(layers, upper, work_dir, mountpoint, *is_retained, task_dir)?;
             Ok(PathBuf::from(mountpoint))
         }
     }
@@ -48,6 +48,7 @@ fn mount_overlay(
     upper: &str,
     work_dir: &str,
     mountpoint: &str,
+    is_retained: bool,
     task_dir: &Path,
 ) -> Result<(), ExecutorError> {
     let links_dir = task_dir.join("l");
@@ -73,12 +74,16 @@ fn mount_overlay(
     };
     let root_dir = PathBuf::from("/");
     nix::unistd::chdir(&links_dir).map_err(failed)?;
-    // `volatile` skips the final sync to the SD card, since the upper layer is removed with the
-    // task. Kernels before 5.10 do not support the option.
-    let mounted = overlay(&format!("{base},volatile"), mountpoint).or_else(|error| match error {
-        nix::Error::EINVAL => overlay(&base, mountpoint),
-        other => Err(other),
-    });
+    // `volatile` skips every sync to the SD card, which suits an upper layer that is removed with
+    // its task. Kernels before 5.10 do not support the option.
+    let mounted = if is_retained {
+        overlay(&base, mountpoint)
+    } else {
+        overlay(&format!("{base},volatile"), mountpoint).or_else(|error| match error {
+            nix::Error::EINVAL => overlay(&base, mountpoint),
+            other => Err(other),
+        })
+    };
     nix::unistd::chdir(&root_dir).map_err(failed)?;
     mounted.map_err(failed)
 }
@@ -171,8 +176,18 @@ pub fn directory_in_root(root: &Path, path: &Path) -> io::Result<OwnedFd> {
     open_in_root(root, path, OFlags::RDONLY | OFlags::DIRECTORY)
 }
 
-/// Restores the owners and modes that the image's directories have in its lower layers.
-pub fn restore_directory_owners(root: &Path, owners: &[(String, u32, u32, u32)]) {
+/// Restores the owners and modes that the image's directories have in its lower layers. It does so
+/// once per upper layer, because the container may change them.
+pub fn restore_directory_owners(rootfs: &RootFs, root: &Path, owners: &[(String, u32, u32, u32)]) {
+    let marker = match rootfs {
+        RootFs::Overlay { upper, is_retained: true, .. } if !owners.is_empty() => {
+            Some(Path::new(upper).with_file_name("owners-restored"))
+        }
+        _ => None,
+    };
+    if marker.as_deref().is_some_and(Path::exists) {
+        return;
+    }
     for (path, mode, uid, gid) in owners {
         // If the directory is missing, or the file system has no owners, nothing changes.
         let Ok(directory) = directory_in_root(root, Path::new(path)) else { continue };
@@ -180,6 +195,7 @@ pub fn restore_directory_owners(root: &Path, owners: &[(String, u32, u32, u32)])
         let _kept = std::os::unix::fs::fchown(&directory, Some(*uid), Some(*gid))
             .and_then(|()| directory.set_permissions(fs::Permissions::from_mode(*mode)));
     }
+    let _repeated_next_time = marker.map(File::create);
 }
 
 /// Creates the missing targets of dangling symlinks in the paths of mount points, such as

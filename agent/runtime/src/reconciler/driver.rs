@@ -125,7 +125,10 @@ pub trait Driver: CommandRunner {
         Vec::new()
     }
 
-    /// Garbage-collects sandboxes of exited tasks by age, count and size, except those in `keep`
+    /// Sets the writable layers that later collections spare.
+    fn retain_layers(&self, _ids: BTreeSet<TaskId>) {}
+
+    /// Garbage-collects writable layers, and the sandboxes of exited tasks by age, count and size, except those in `keep`
     /// and those that were created after `listed_at`.
     fn sweep(
         &self,

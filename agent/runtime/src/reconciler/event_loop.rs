@@ -171,6 +171,7 @@ impl<P: Driver> Reconciler<P> {
         sealed.map_err(ReconcileError::Seal)?;
         self.adjust_leases(&mut set.put);
         let (generation, reported) = (set.generation, std::mem::take(&mut set.reported));
+        let layers = set.layers.take();
         let (put, mut remove) =
             match diff_assignments(self.task_table.generation, &self.task_table.assignments, set) {
                 AssignmentDiff::Stale => return Ok(ApplyOutcome::Stale),
@@ -188,6 +189,10 @@ impl<P: Driver> Reconciler<P> {
             self.resize(assignment);
         }
         self.task_table.apply(generation, put, &remove);
+        if let Some(layers) = layers {
+            self.driver.retain_layers(layers);
+            self.schedule_sweep();
+        }
         for (id, sequence) in reported {
             // The leader has reports from this task, but this node has no record of it. Restarting
             // it under the same ID would silently repeat a job run, so report it as killed and let
@@ -254,9 +259,9 @@ impl<P: Driver> Reconciler<P> {
                 self.terminating.insert(id.clone());
                 self.report_terminal(id, terminal, durable);
                 self.converge();
-                self.sweep_due.get_or_insert(Instant::now() + SWEEP_DELAY);
             }
             TaskEvent::Cleaned => {
+                self.schedule_sweep();
                 self.terminating.remove(id);
                 if self.discarding.remove(id) {
                     self.converge();
@@ -485,7 +490,11 @@ impl<P: Driver> Reconciler<P> {
         });
     }
 
-    /// Garbage-collects old sandboxes, or postpones that while a collection is running.
+    fn schedule_sweep(&mut self) {
+        self.sweep_due.get_or_insert(Instant::now() + SWEEP_DELAY);
+    }
+
+    /// Garbage-collects old sandboxes and layers, or postpones that while a collection is running.
     fn sweep(&mut self) {
         let is_running = self.sweeping.as_ref().is_some_and(|sweep| !sweep.is_finished());
         self.sweep_due = is_running.then(|| Instant::now() + SWEEP_DELAY);

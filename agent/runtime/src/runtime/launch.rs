@@ -7,7 +7,7 @@ use bramble_oci::DirectoryOwner;
 use bramble_protocol::executor::{ExecutorSecrets, ProcessKey, ShareMount};
 use bramble_protocol::message::Builtin;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// One task to create, fully resolved except for the lookup of the user that it runs as.
 #[derive(Clone, Debug)]
@@ -19,6 +19,8 @@ pub struct Launch {
     pub sandbox: PathBuf,
     /// A directory on the data disk for files that the task writes outside its sandbox.
     pub work_dir: PathBuf,
+    /// The directory of the writable layer, if that outlasts the task.
+    pub layer: Option<PathBuf>,
     /// Host directory of each persistent volume, by the container path that the app sets.
     pub volumes: BTreeMap<String, PathBuf>,
     /// The external volumes, by container path.
@@ -35,6 +37,13 @@ pub struct Launch {
     pub pod: PodContext,
     /// Runs instead of the command.
     pub builtin: Option<Builtin>,
+}
+
+impl Launch {
+    /// Returns the directory for the files that the container writes over its image.
+    pub fn layer_dir(&self) -> &Path {
+        self.layer.as_ref().unwrap_or(&self.work_dir)
+    }
 }
 
 /// The source of an external volume on this node.

@@ -349,13 +349,15 @@ impl Runtime {
         tasks_in(&self.shared.config.run_dir)
     }
 
-    /// Returns the image layer directories in use, including by exited containers not yet removed.
+    /// Returns the directories of the layers in use, including by exited containers not yet removed.
     pub fn layers_in_use(&self) -> BTreeSet<PathBuf> {
         let tasks = self.list().unwrap_or_default();
         let dirs = tasks.iter().filter_map(|task_id| self.task_dir(task_id).ok());
         let specs = dirs.filter_map(|dir| read_file::<ExecutorSpec>(&dir.join(SPEC_FILE)));
         let layers = specs.flat_map(|spec| match spec.rootfs {
-            RootFs::Overlay { layers, .. } => [layers, spec.mounted_layers].concat(),
+            RootFs::Overlay { layers, upper, .. } => {
+                [layers, vec![upper], spec.mounted_layers].concat()
+            }
             RootFs::Directory { .. } => spec.mounted_layers,
         });
         layers.map(PathBuf::from).collect()

@@ -193,7 +193,7 @@ pub fn files_roots(launch: &Launch) -> impl Iterator<Item = &PathBuf> {
 }
 
 /// Handles the volumes that the image declares. With a writable root they are simply part of the
-/// root; otherwise each gets a directory that is removed with the task.
+/// root; otherwise each gets a directory that is removed with the writable layer.
 fn image_volumes(
     launch: &Launch,
     parameters: &Parameters,
@@ -206,7 +206,7 @@ fn image_volumes(
     });
     let (mut mounts, mut seeds) = (Vec::new(), Vec::new());
     for (at, path) in missing.enumerate() {
-        let directory = launch.work_dir.join(format!("volume-{at}"));
+        let directory = launch.layer_dir().join(format!("volume-{at}"));
         mounts.push(bind(&directory, path, &["rbind", "rw", "nodev"]));
         seeds.push((directory, path.to_string()));
     }

@@ -123,16 +123,16 @@ impl Shared {
     }
 
     fn rootfs(&self, launch: &Launch, dir: &Path) -> Result<RootFs, RuntimeError> {
-        let work_dir = &launch.work_dir;
         let Some(image) = &launch.image else {
-            let root = files::make_command_root(dir, work_dir)
+            let root = files::make_command_root(dir, &launch.work_dir)
                 .map_err(|source| RuntimeError::file(dir, source))?;
             return Ok(RootFs::Directory { path: text(&root) });
         };
         Ok(RootFs::Overlay {
             layers: image.layers.iter().map(|l| text(l)).collect(),
-            upper: text(&work_dir.join("upper")),
-            work: text(&work_dir.join("work")),
+            upper: text(&launch.layer_dir().join("upper")),
+            work: text(&launch.layer_dir().join("work")),
+            is_retained: launch.layer.is_some(),
             mountpoint: text(&dir.join(files::OVERLAY_ROOT)),
         })
     }
@@ -159,6 +159,7 @@ impl Shared {
 /// Removes the files that a container wrote outside its sandbox.
 fn remove_writable_dirs(spec: &ExecutorSpec) -> Result<(), RuntimeError> {
     let (dirs, parent) = match &spec.rootfs {
+        RootFs::Overlay { is_retained: true, .. } => return Ok(()),
         RootFs::Overlay { upper, work, .. } => {
             (vec![PathBuf::from(upper), PathBuf::from(work)], Path::new(upper).parent())
         }

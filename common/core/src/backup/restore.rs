@@ -330,6 +330,7 @@ impl Workloads<'_> {
             incarnation: saved.incarnation.saturating_add(1),
             task: None,
             address: None,
+            layer: None,
             reservation,
             ..saved.clone()
         })

@@ -24,6 +24,9 @@ pub struct ProjectCommit {
     pub key_id: String,
     /// The project's secrets, with their values if those change.
     pub secrets: BTreeMap<String, Option<Sealed>>,
+    /// The services whose containers start from their images, even if nothing else has changed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub recreated: BTreeSet<AppId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -82,6 +82,7 @@ pub use tasks::assignment::*;
 pub use tasks::exit_reason::*;
 pub use tasks::history::*;
 pub use tasks::instance::*;
+pub use tasks::layer::*;
 pub use tasks::owner::*;
 pub use tasks::pod_status::*;
 pub use tasks::probing::*;

@@ -343,9 +343,13 @@ impl State {
                     .as_ref()
                     .and_then(|held| self.reserved_node(held)),
                 missing_secrets: self.missing_secrets(app),
-                avoided: avoided.get(&instance.app_id).cloned().unwrap_or_default(),
+                avoided: match avoided.get(&instance.app_id) {
+                    Some(agents) if !instance.restarts_with_its_files() => agents.clone(),
+                    _ => BTreeMap::new(),
+                },
                 preferred: affinities
                     .agent_of_followers(&app.id)
+                    .or_else(|| instance.retained_layer().map(|layer| layer.agent_id.clone()))
                     .or_else(|| self.home_of(app).cloned())
                     .or_else(|| self.previous_agent(instance, app).cloned()),
                 ineligible: ineligible_for(app, instance.reservation.as_ref()),

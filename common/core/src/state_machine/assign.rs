@@ -4,7 +4,7 @@
 //! prevents overcommitting even if the scheduler had stale data.
 
 use super::old_levels;
-use super::{networks, volumes};
+use super::{layers, networks, volumes};
 use crate::command::InstancePlacement;
 use crate::event::{Event, RefusedAssignment};
 use crate::model::{
@@ -33,9 +33,11 @@ pub(super) fn assign(state: &mut State, assignments: &[InstancePlacement]) -> Ve
                 used.ports.extend(task.ports.iter().copied());
                 used.devices.extend(task.devices.iter().cloned());
                 let task_id = task.id.clone();
+                let layer = layers::for_task(state, &placed.instance_id, &task);
                 if let Some(instance) = state.instances.get_mut(&placed.instance_id) {
                     (instance.task, instance.address) = (Some(task), address);
                     instance.reservation = reservation;
+                    instance.layer = layer;
                     let instance = Box::new(instance.clone());
                     events.push(Event::TaskAssigned { task_id, agent_id, instance });
                 }

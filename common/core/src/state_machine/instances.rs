@@ -1,7 +1,7 @@
 //! Adds, stops and removes instances. An instance with volumes is parked between tasks, so that its
 //! data is kept. So is the instance of an app that restarts in place, which keeps its identity.
 
-use super::{framework_tasks, retention, runs};
+use super::{framework_tasks, layers, retention, runs};
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::missing::{addable, current};
@@ -65,7 +65,8 @@ fn add_instances_of_version(
         let now = state.now;
         retention::revive(state, id);
         let new = || Instance::waiting(id.clone(), app_id.clone(), version, now);
-        let instance = state.instances.remove(id).unwrap_or_else(new);
+        let mut instance = state.instances.remove(id).unwrap_or_else(new);
+        layers::follow_version(state, &mut instance, version);
         let (goal, since, completed) = (Goal::Running, now, false);
         state
             .instances
@@ -155,7 +156,7 @@ pub(super) fn remove(state: &mut State, id: &InstanceId, events: &mut Vec<Event>
     let Some(instance) = state.instances.remove(id) else { return };
     state.inactive.remove(id);
     let app_id = instance.app_id.clone();
-    retention::retain_or_release(state, instance);
+    retention::retain_or_release(state, Instance { layer: None, ..instance });
     events.push(Event::InstanceRemoved { instance_id: id.clone(), app_id: app_id.clone() });
     if state.terminating.contains_key(&app_id) && state.instances_of(&app_id).next().is_none() {
         state.terminating.remove(&app_id);

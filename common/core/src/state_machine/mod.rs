@@ -20,6 +20,7 @@ mod image_waits;
 mod images;
 mod instances;
 mod jobs;
+mod layers;
 mod lost_node;
 mod membership;
 mod migrate;

@@ -133,6 +133,7 @@ pub(super) fn follow(
     if let Some((id, commit)) = deployment {
         let is_new = !state.projects.contains_key(id);
         record(state, id, commit);
+        commit.recreated.iter().for_each(|service| super::layers::discard(state, service));
         // The project may have been rolled back before it had a record.
         if is_new {
             update_holds(state, id, &Images::new());

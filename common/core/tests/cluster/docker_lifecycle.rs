@@ -43,6 +43,56 @@ fn a_single_instance_keeps_its_identity_and_never_runs_twice() {
     assert_eq!(identity(&cluster), before);
 }
 
+fn container() -> App {
+    let mut web = app("/web", 1);
+    web.labels.insert(LABEL_LIFECYCLE.into(), "docker".into());
+    web.upgrade.max_over_ppm = 0;
+    web
+}
+
+fn layer(cluster: &TestCluster) -> WritableLayer {
+    cluster.instances("/web")[0].layer.clone().expect("a layer")
+}
+
+#[test]
+fn a_layer_lasts_until_the_definition_changes() {
+    let mut cluster = cluster_of(3);
+    deploy(&mut cluster, container());
+    let first = layer(&cluster);
+    cluster.change(vec![AppChange::Restart(container().id)], false).unwrap();
+    cluster.finish();
+    deploy(&mut cluster, App { instances: 0, ..container() });
+    assert_eq!(cluster.state.instances.layers_on(&first.agent_id), [first.id.clone()].into());
+    deploy(&mut cluster, container());
+    assert_eq!(layer(&cluster), first);
+
+    deploy(&mut cluster, App { cmd: Some("new".into()), ..container() });
+    assert_ne!(layer(&cluster).id, first.id);
+    assert!(!cluster.state.instances.layers_on(&first.agent_id).contains(&first.id));
+    deploy(&mut cluster, app("/web", 1));
+    assert_eq!(cluster.instances("/web")[0].layer, None);
+}
+
+#[test]
+fn a_container_moves_after_failed_starts_but_not_after_crashes() {
+    for (exit_code, stays) in [(Some(1), true), (None, false)] {
+        let mut cluster = cluster_of(3);
+        deploy(&mut cluster, container());
+        let first = layer(&cluster);
+        for _ in 0..FAILURES_TO_AVOID {
+            let task = cluster.instances("/web")[0].task.clone().expect("a task");
+            let status = TaskStatus::new(task.id, task.last_sequence + 1, TaskState::Failed);
+            cluster
+                .must(Command::RecordStatus { statuses: vec![TaskStatus { exit_code, ..status }] });
+            cluster.clock += 10_000;
+            cluster.settle();
+            cluster.place();
+        }
+        assert_eq!(nodes(&cluster, "/web") == [first.agent_id.clone()], stays);
+        assert_eq!(layer(&cluster).id == first.id, stays);
+    }
+}
+
 #[test]
 fn apps_follow_and_avoid_each_other() {
     let mut cluster = cluster_of(3);

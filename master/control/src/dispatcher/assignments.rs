@@ -7,7 +7,7 @@ use bramble_core::model::{
 use bramble_core::taskenv;
 use bramble_protocol::message::AssignmentSet;
 use bramble_protocol::secret::Secret;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The assignments last sent in a session. Only the two mutable properties of a task are stored:
 /// whether it should run, and its version, which changes when it is resized.
@@ -18,6 +18,7 @@ pub(super) struct SentAssignments {
     /// The tasks that still run for the gateways' sake, each with a log index at which it was due to
     /// stop.
     draining: BTreeMap<TaskId, u64>,
+    layers: Option<BTreeSet<TaskId>>,
 }
 
 impl SentAssignments {
@@ -87,9 +88,12 @@ impl SentAssignments {
         }
         let remove: Vec<TaskId> =
             self.tasks.keys().filter(|id| !tasks.contains_key(*id)).cloned().collect();
-        if self.generation.is_some() && upserts.is_empty() && remove.is_empty() {
+        let layers = Some(state.instances.layers_on(agent_id));
+        let has_same_layers = layers == self.layers;
+        if self.generation.is_some() && upserts.is_empty() && remove.is_empty() && has_same_layers {
             return None;
         }
+        self.layers = layers;
         let base = self.generation;
         self.generation = Some(state.applied_index);
         self.tasks = tasks;
@@ -101,6 +105,7 @@ impl SentAssignments {
             remove,
             secrets,
             reported,
+            layers: if has_same_layers { None } else { self.layers.clone() },
         })
     }
 }

@@ -86,6 +86,7 @@ impl Fixture {
             sandbox,
             volumes: std::collections::BTreeMap::new(),
             work_dir,
+            layer: None,
             hostname: "box".into(),
             secrets: ExecutorSecrets::default(),
             devices: vec![],

@@ -26,10 +26,10 @@ impl<P: Driver> Reconciler<P> {
         }
     }
 
-    /// Returns whether another task may still be using one of this task's volumes. The volumes of a
-    /// container without an assignment are unknown, so it counts as using all of them.
+    /// Returns whether another task may still be using this task's volumes or writable layer. Those
+    /// of a container without an assignment are unknown, so it counts as using all of them.
     pub(super) fn volume_is_busy(&self, task: &Assignment) -> bool {
-        task.spec.mounted_volumes().next().is_some()
+        (task.spec.mounted_volumes().next().is_some() || task.spec.layer.is_some())
             && (!self.discarding.is_empty()
                 || self.controls.iter().any(|(id, other)| {
                     *id != task.task_id && other.assigned.borrow().conflicts_with(task)

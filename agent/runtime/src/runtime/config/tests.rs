@@ -52,6 +52,7 @@ fn launch(image: bool) -> Launch {
         }),
         sandbox: "/data/sandboxes/web".into(),
         work_dir: "/data/work/web".into(),
+        layer: None,
         volumes: BTreeMap::new(),
         hostname: "box".into(),
         secrets: ExecutorSecrets::default(),

@@ -169,7 +169,10 @@ impl State {
 
     /// Returns the agent on which an instance with Docker's lifecycle would get its address again.
     pub(crate) fn previous_agent(&self, instance: &Instance, app: &App) -> Option<&AgentId> {
-        let address = instance.address.filter(|_| app.policy().has_docker_lifecycle())?;
+        if !app.policy().has_docker_lifecycle() {
+            return None;
+        }
+        let address = instance.address?;
         self.overlay
             .subnets
             .iter()

@@ -108,6 +108,9 @@ pub struct TaskSpec {
     /// The task on the same agent whose network namespace this task joins. `network` then has no ports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_of: Option<TaskId>,
+    /// The ID of the [`crate::model::WritableLayer`], if it outlasts the task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub layer: Option<TaskId>,
 }
 
 impl Assignment {
@@ -116,6 +119,7 @@ impl Assignment {
     pub fn conflicts_with(&self, other: &Assignment) -> bool {
         self.spec.shares_volume_with(&other.spec)
             || (self.instance_id == other.instance_id && !self.spec.named_volumes.is_empty())
+            || (self.spec.layer.is_some() && self.spec.layer == other.spec.layer)
     }
 }
 
@@ -129,6 +133,7 @@ impl TaskSpec {
             secret_files: Vec::new(),
             required_paths: Vec::new(),
             network_of: None,
+            layer: None,
             command,
             image: None,
             user: None,

@@ -2,7 +2,7 @@
 
 use crate::model::{
     AdvertisedAddress, AgentId, AppId, HeldDevice, InstanceId, OverlayAddress, Owner, ProbeReport,
-    Reservation, Resize, Resources, SizeReport, TaskId, TaskProbes, Time, VolumeId,
+    Reservation, Resize, Resources, SizeReport, TaskId, TaskProbes, Time, VolumeId, WritableLayer,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -42,6 +42,9 @@ pub struct Instance {
     /// The exit code of the last task, for an app with Docker's lifecycle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
+    /// The files that the current or last task wrote, for an app with Docker's lifecycle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub layer: Option<WritableLayer>,
 }
 
 impl Instance {
@@ -62,6 +65,7 @@ impl Instance {
             address: None,
             completed: false,
             exit_code: None,
+            layer: None,
         }
     }
 }

@@ -4,6 +4,7 @@ pub(super) mod assignment;
 pub(super) mod exit_reason;
 pub(super) mod history;
 pub(super) mod instance;
+pub(super) mod layer;
 pub mod lease;
 pub(super) mod owner;
 pub(super) mod pod_status;

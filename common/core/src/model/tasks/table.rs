@@ -1,6 +1,6 @@
 //! The instances of a cluster, with indexes and a record of which of them have changed.
 
-use crate::model::{AgentId, AppId, Instance, InstanceId, TaskState};
+use crate::model::{AgentId, AppId, Instance, InstanceId, TaskId, TaskState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -44,10 +44,16 @@ fn is_unsettled(instance: &Instance) -> bool {
         })
 }
 
+/// Returns the agent that has an instance's task or, between tasks, its writable layer.
+fn agent_of(instance: &Instance) -> Option<&AgentId> {
+    let of_layer = instance.layer.as_ref().map(|layer| &layer.agent_id);
+    instance.task.as_ref().map(|task| &task.agent_id).or(of_layer)
+}
+
 impl Index {
     fn add(&mut self, id: &InstanceId, instance: &Instance) {
-        if let Some(task) = &instance.task {
-            self.by_agent.entry(task.agent_id.clone()).or_default().insert(id.clone());
+        if let Some(agent_id) = agent_of(instance) {
+            self.by_agent.entry(agent_id.clone()).or_default().insert(id.clone());
         }
         if is_unsettled(instance) {
             self.unsettled.insert(id.clone());
@@ -56,12 +62,12 @@ impl Index {
     }
 
     fn remove(&mut self, id: &InstanceId, instance: &Instance) {
-        if let Some(task) = &instance.task
-            && let Some(ids) = self.by_agent.get_mut(&task.agent_id)
+        if let Some(agent_id) = agent_of(instance)
+            && let Some(ids) = self.by_agent.get_mut(agent_id)
             && ids.remove(id)
             && ids.is_empty()
         {
-            self.by_agent.remove(&task.agent_id);
+            self.by_agent.remove(agent_id);
         }
         self.unsettled.remove(id);
         self.record(instance);
@@ -70,7 +76,7 @@ impl Index {
     fn record(&mut self, instance: &Instance) {
         if let Some(changes) = &mut self.changes {
             changes.apps.insert(instance.app_id.clone());
-            changes.agents.extend(instance.task.as_ref().map(|task| task.agent_id.clone()));
+            changes.agents.extend(agent_of(instance).cloned());
         }
     }
 }
@@ -142,6 +148,16 @@ impl InstanceTable {
             instance.task.as_ref().is_some_and(|t| t.agent_id == *agent_id)
         };
         self.candidates(|index| index.by_agent.get(agent_id)).into_iter().filter(is_on)
+    }
+
+    /// Returns the writable layers that an agent must keep.
+    pub fn layers_on(&self, agent_id: &AgentId) -> BTreeSet<TaskId> {
+        let instances = self.candidates(|index| index.by_agent.get(agent_id)).into_iter();
+        instances
+            .filter_map(|instance| instance.layer.as_ref())
+            .filter(|layer| layer.agent_id == *agent_id)
+            .map(|layer| layer.id.clone())
+            .collect()
     }
 
     /// Returns the instances that are pending, starting or migrating, and all job runs, in id order.

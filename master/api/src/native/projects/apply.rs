@@ -7,6 +7,7 @@ use crate::error::ApiError;
 use crate::marathon::apps::replacements;
 use crate::{admission, authorization, change};
 use bramble_core::command::{AppChange, Command, ProjectCommit};
+use bramble_core::level::Gate;
 use bramble_core::model::{
     App, AppId, DeploymentId, GroupId, Instance, ProjectRecord, RevisionCause, State,
     contents_secret,
@@ -260,7 +261,14 @@ impl Deployment<'_> {
             };
             Some((app.id.clone(), digest.to_string()))
         };
+        let recreated = match request.options.recreate {
+            Recreate::All if state.supports(Gate::RetainedLayers) => {
+                changes.iter().map(|change| change.app_id().clone()).collect()
+            }
+            _ => BTreeSet::new(),
+        };
         ProjectCommit {
+            recreated,
             basis: state.project_basis(self.group),
             spec: request.spec.clone(),
             cause: self.cause,
