@@ -47,10 +47,9 @@ pub fn forecast_pending(state: &State, offers: Vec<Offer>, app: &App) -> Forecas
     let waiting = u32::try_from(waiting).unwrap_or(u32::MAX);
     let desired = waiting.max(app.instances.saturating_sub(count(&retained)));
     let mut ineligible = state.ineligible_agents(&app.id);
-    // Other conflicts with volumes tend to end by themselves.
-    if has_stranded_volume(state, app) {
+    if has_settled_volume(state, app) {
         let reservation = unused_reservations(state, app, &retained).next();
-        ineligible.extend(state.volume_conflicts(app, reservation));
+        ineligible.extend(lasting_conflicts(state, app, reservation));
     }
     // A followed app that is being deployed is about to run somewhere.
     if app.followed_app().is_none_or(|id| state.deployments_touching(&id).next().is_none()) {
@@ -59,12 +58,32 @@ pub fn forecast_pending(state: &State, offers: Vec<Offer>, app: &App) -> Forecas
     simulate(state, offers, app, (retained, stopping), desired, ineligible)
 }
 
-/// Returns whether an app mounts a named volume that is on a drained node, and is not moving.
-fn has_stranded_volume(state: &State, app: &App) -> bool {
+/// Returns whether an app mounts a named volume that stays on its node.
+fn has_settled_volume(state: &State, app: &App) -> bool {
     app.named_mounts().filter_map(|mount| state.volume_named(mount.name)).any(|(_, volume)| {
-        volume.node.as_ref().is_some_and(|node| state.is_draining(node))
-            && volume.moving_to().is_none()
+        let is_present = |node| state.is_reachable(node) || state.is_draining(node);
+        volume.node.as_ref().is_some_and(is_present) && volume.moving_to().is_none()
     })
+}
+
+/// Returns the conflicts with volumes, except those that end by themselves or with a deployment.
+fn lasting_conflicts(
+    state: &State,
+    app: &App,
+    reservation: Option<&Reservation>,
+) -> BTreeMap<AgentId, Ineligibility> {
+    let mut conflicts = state.volume_conflicts(app, reservation);
+    conflicts.retain(|_, reason| {
+        !matches!(
+            reason,
+            Ineligibility::Volume(
+                VolumeConflict::Busy { .. }
+                    | VolumeConflict::Writer { .. }
+                    | VolumeConflict::Sharer { .. }
+            )
+        )
+    });
+    conflicts
 }
 
 /// Predicts where services would run once all their tasks, and those of the `removed` ones, have stopped. It
@@ -90,17 +109,7 @@ pub fn forecast_project(
         let mut reservations = unused_reservations(state, app, &[]).chain(retained);
         for number in 0..app.instances.min(INSTANCES_CONSIDERED_MAX) {
             let reservation = reservations.next();
-            let mut ineligible = state.volume_conflicts(app, reservation);
-            ineligible.retain(|_, reason| {
-                !matches!(
-                    reason,
-                    Ineligibility::Volume(
-                        VolumeConflict::Busy { .. }
-                            | VolumeConflict::Writer { .. }
-                            | VolumeConflict::Sharer { .. }
-                    )
-                )
-            });
+            let mut ineligible = lasting_conflicts(state, app, reservation);
             ineligible
                 .extend(state.draining.keys().map(|id| (id.clone(), Ineligibility::Draining)));
             demands.push(Demand {

@@ -7,8 +7,8 @@
 use super::{Observations, report_of};
 use crate::command::VolumeChange;
 use crate::model::{
-    AgentId, FAILOVER_VOTERS_MIN, OperationKind, ReplicaState, Snapshot, State, VolumeId,
-    VolumeOperation, VolumeRecord, VolumeReports, newest_scheduled,
+    AgentId, FAILOVER_VOTERS_MIN, Goal, Offer, OperationKind, ReplicaState, Resources, Snapshot,
+    State, VolumeId, VolumeOperation, VolumeRecord, VolumeReports, newest_scheduled,
 };
 use crate::scheduler::AgentFit;
 
@@ -91,6 +91,43 @@ pub fn failover_blocker(
 ) -> Option<String> {
     let volume = state.volumes.get(id).filter(|volume| volume.failover_after_ms().is_some())?;
     plan(state, id, volume, reports, voters).err()
+}
+
+/// A task on an unreachable agent that will follow its volume.
+pub struct PendingFailover {
+    to: AgentId,
+    resources: Resources,
+    /// How long the owner must have been silent.
+    pub after_ms: u64,
+}
+
+pub fn pending_failovers(
+    state: &State,
+    reports: &VolumeReports,
+    voters: usize,
+) -> Vec<PendingFailover> {
+    let tasks = state.unreachable_since.keys().flat_map(|agent_id| state.tasks_on(agent_id));
+    let wanted =
+        tasks.filter(|(instance, _)| instance.owner.is_app() && instance.goal == Goal::Running);
+    let pending = wanted.filter_map(|(instance, task)| {
+        let id = instance.mounted_volumes().next()?;
+        let volume = state.volumes.get(id)?;
+        volume.failover_after_ms()?;
+        let Plan { to, after_ms } = plan(state, id, volume, reports, voters).ok()?;
+        Some(PendingFailover { to: to.clone(), resources: task.resources, after_ms })
+    });
+    pending.collect()
+}
+
+/// Keeps room for the tasks of pending failovers. They have no choice of node, unlike the tasks
+/// that are replaced sooner.
+pub fn keep_room(pending: &[PendingFailover], offers: &mut [Offer]) {
+    for PendingFailover { to, resources, .. } in pending {
+        let offer = offers.iter_mut().find(|offer| offer.agent_id == *to);
+        if let Some(offer) = offer.filter(|offer| offer.free.holds(resources)) {
+            offer.free = offer.free.minus(resources);
+        }
+    }
 }
 
 /// For how long an owner has neither sent a report nor asked for a lease.

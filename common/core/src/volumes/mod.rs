@@ -18,7 +18,9 @@ pub use copies::{VolumeCopy, copies, orphans, orphans_named, rejoined_owner};
 pub(crate) use destination::check_storage;
 pub use destination::{best_destination, check_move};
 pub use evacuation::{Evacuation, evacuations, move_to_retry};
-pub use failover::{FAILOVER_POLL_MS, failover_blocker};
+pub use failover::{
+    FAILOVER_POLL_MS, PendingFailover, failover_blocker, keep_room, pending_failovers,
+};
 pub(crate) use failover::{NO_COPY, automatic as automatic_failover};
 pub use removal::{RemovalObstacle, promotion_before_removal, removal_obstacle};
 pub use requests::{manual_failover, nodes_to_grow, snapshot_holder};

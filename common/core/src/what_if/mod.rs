@@ -37,7 +37,7 @@ pub struct AppOutcome {
     pub running: usize,
     /// The agents that get new tasks.
     pub moves_to: BTreeSet<AgentId>,
-    /// How long the cluster waits for the node after it has noticed the loss.
+    /// How long the cluster waits for the silent node.
     pub delay_ms: u64,
     pub risk: Option<Risk>,
 }
@@ -162,15 +162,19 @@ impl Judge<'_> {
         if matches!(risk, Some(Risk::ImageLost { .. })) {
             new.clear();
         }
-        let failover_ms =
-            mounted(instance).filter_map(|id| before.volumes.get(id)?.failover_after_ms()).max();
-        let delay_ms = failover_ms.unwrap_or(match app.unreachable {
+        let failover_ms = instance
+            .mounted_volumes()
+            .filter_map(|id| before.volumes.get(id)?.failover_after_ms())
+            .max();
+        let toleration_ms = match app.unreachable {
             UnreachableStrategy::After { expunge_ms, .. } if app.is_fenced() => {
                 expunge_ms.max(crate::model::FAILOVER_AFTER_MIN_MS)
             }
             UnreachableStrategy::After { inactive_ms, .. } => inactive_ms,
             UnreachableStrategy::Disabled => 0,
-        });
+        };
+        let dropout_ms = before.dropout_tolerance_ms(self.lost, before.now);
+        let delay_ms = failover_ms.unwrap_or(dropout_ms.saturating_add(toleration_ms));
         AppOutcome {
             running: kept.len() + new.len(),
             moves_to: new.iter().map(|task| task.agent_id.clone()).collect(),
@@ -185,7 +189,8 @@ impl Judge<'_> {
         if app.is_confined_to(&state.agent_name(self.lost)) {
             return Risk::Pinned;
         }
-        let volumes = mounted(instance).filter_map(|id| self.after.state.volumes.get_key_value(id));
+        let volumes =
+            instance.mounted_volumes().filter_map(|id| self.after.state.volumes.get_key_value(id));
         let stuck = volumes.filter(|(_, volume)| volume.node.as_ref() == Some(self.lost));
         if let Some((id, record)) = stuck
             .min_by_key(|(_, volume)| (volume.desired_replicas() > 0, volume.failover_after_ms()))
@@ -221,11 +226,6 @@ impl Judge<'_> {
                 .or((!app.fetch.is_empty()).then_some(Risk::NeedsDownload)),
         }
     }
-}
-
-fn mounted(instance: &Instance) -> impl Iterator<Item = &VolumeId> {
-    let reserved = instance.reservation.iter().flat_map(|reservation| reservation.volume_ids());
-    reserved.chain(instance.task.iter().flat_map(|task| task.volumes.values()))
 }
 
 /// Whether only the replicas have a volume's current data in a usable form.

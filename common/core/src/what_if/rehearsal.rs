@@ -10,8 +10,10 @@ use crate::scheduler::{self, Policy, Reason};
 use crate::{state_machine, volumes};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Each round lets this much time pass, which ends every toleration and launch delay.
-const ROUND_MS: u64 = 30 * 24 * 60 * 60 * 1000;
+/// A time that ends every toleration and launch delay.
+const FOREVER_MS: u64 = 30 * 24 * 60 * 60 * 1000;
+/// Deadlines after this many are treated as one.
+const DEADLINES_MAX: usize = 16;
 /// A replacement takes up to three rounds. A rolling update that is in progress can take any number.
 const ROUNDS_MAX: usize = 24;
 
@@ -21,6 +23,9 @@ pub(super) struct Rehearsal {
     pub blockers: BTreeMap<AppId, Vec<(AgentId, Vec<Reason>)>>,
     offers: Vec<Offer>,
     now: Time,
+    /// When the lost node was last heard from.
+    silent_since: Time,
+    ids: Counter,
 }
 
 struct Counter(u64);
@@ -36,13 +41,42 @@ impl Rehearsal {
     /// Without a quorum, nothing follows the loss.
     pub fn of(facts: &Facts<'_>, lost: &AgentId, has_quorum: bool) -> Self {
         let (state, offers) = (facts.state.clone(), facts.offers.to_vec());
-        let mut rehearsal = Self { now: state.now, state, offers, blockers: BTreeMap::new() };
+        let silent_since = state.now;
+        let now = silent_since.plus_ms(state.dropout_tolerance_ms(lost, silent_since));
+        let mut rehearsal =
+            Self { now, silent_since, state, offers, blockers: BTreeMap::new(), ids: Counter(0) };
         rehearsal.apply(vec![Command::SetReachable { agent_id: lost.clone(), reachable: false }]);
         if has_quorum {
-            rehearsal.fail_over(facts, lost);
-            rehearsal.converge(facts);
+            rehearsal.run(facts, lost);
         }
         rehearsal
+    }
+
+    /// Advances from one deadline to the next, because the task that waits least is placed first.
+    fn run(&mut self, facts: &Facts<'_>, lost: &AgentId) {
+        for _ in 0..DEADLINES_MAX {
+            self.fail_over(facts, lost);
+            self.converge(facts, 0);
+            let Some(deadline) = self.next_deadline(facts) else { break };
+            self.now = deadline;
+        }
+        self.now = self.now.plus_ms(FOREVER_MS);
+        self.fail_over(facts, lost);
+        self.converge(facts, FOREVER_MS);
+    }
+
+    fn pending_failovers(&self, facts: &Facts<'_>) -> Vec<volumes::PendingFailover> {
+        volumes::pending_failovers(&self.state, facts.reports, facts.voters.len())
+    }
+
+    fn next_deadline(&self, facts: &Facts<'_>) -> Option<Time> {
+        let failovers = self.pending_failovers(facts).into_iter();
+        failovers
+            .map(|failover| self.silent_since.plus_ms(failover.after_ms))
+            .chain(deploy::next_unreachable_deadline(&self.state, self.now))
+            .chain(self.state.next_wake(self.now))
+            .filter(|deadline| *deadline > self.now)
+            .min()
     }
 
     fn apply(&mut self, commands: Vec<Command>) {
@@ -62,7 +96,7 @@ impl Rehearsal {
             reports: facts.reports,
             voters: facts.voters.len(),
             now: self.now,
-            unreachable_ms: &[(lost.clone(), u64::MAX)].into(),
+            unreachable_ms: &[(lost.clone(), self.now.since_ms(self.silent_since))].into(),
             failing_ms: &BTreeMap::new(),
             paused: &[],
         };
@@ -76,18 +110,21 @@ impl Rehearsal {
         }
     }
 
-    fn converge(&mut self, facts: &Facts<'_>) {
-        let ids = &mut Counter(0);
+    /// Runs the loops until nothing changes. `round_ms` pass in each round.
+    fn converge(&mut self, facts: &Facts<'_>, round_ms: u64) {
         for _ in 0..ROUNDS_MAX {
             let index = self.state.applied_index;
-            self.now = self.now.plus_ms(ROUND_MS);
+            self.now = self.now.plus_ms(round_ms);
             self.apply(deploy::unreachable_commands(&self.state, self.now, &|_| true));
-            self.apply(deploy::scale_global(&self.state, &Scope::All, ids));
+            let scaled = deploy::scale_global(&self.state, &Scope::All, &mut self.ids);
+            self.apply(scaled);
             let steps = self.state.deployments.values().flat_map(|deployment| {
-                deploy::advance(deployment, &self.state, self.now, ids).commands
+                deploy::advance(deployment, &self.state, self.now, &mut self.ids).commands
             });
-            self.apply(steps.collect());
-            self.apply(deploy::reconcile(&self.state, ids));
+            let steps = steps.collect();
+            self.apply(steps);
+            let replaced = deploy::reconcile(&self.state, &mut self.ids);
+            self.apply(replaced);
             self.schedule(facts);
             self.follow_assignments();
             if self.state.applied_index == index {
@@ -101,8 +138,9 @@ impl Rehearsal {
         let mut demands = state.demands(self.now);
         deploy::prefer_holders(state, facts.holdings, &mut demands);
         let offers = scheduler::of_reachable_agents(state, self.offers.clone());
-        let offers =
+        let mut offers =
             scheduler::enrich_offers(state, scheduler::without_reserved(state, offers), &demands);
+        volumes::keep_room(&self.pending_failovers(facts), &mut offers);
         let placement = scheduler::place(&offers, &demands, &Policy::default());
         self.blockers = placement
             .refused

@@ -54,6 +54,32 @@ fn an_app_moves_only_with_a_quorum_and_with_room() {
     assert_eq!((stuck.running, stuck.risk), (0, Some(Risk::NoQuorum)));
 }
 
+#[test]
+fn the_app_that_waits_least_gets_the_last_room() {
+    for (first, second) in [("/a", "/b"), ("/b", "/a")] {
+        let waiting = |id, inactive_ms| {
+            let unreachable = UnreachableStrategy::After { inactive_ms, expunge_ms: 600_000 };
+            let mut app = App { unreachable, ..app(id, 1) };
+            app.resources.cpus_milli = 400;
+            app
+        };
+        let mut cluster =
+            deployed(&["a", "b", "c"], [waiting(first, 20_000), waiting(second, 60_000)]);
+        let lost = AgentId::new("a");
+        for instance in cluster.state.instances.values_mut() {
+            instance.task.as_mut().unwrap().agent_id = lost.clone();
+        }
+        for (name, cpus_milli) in [("b", 400), ("c", 0)] {
+            cluster.state.agents.get_mut(&AgentId::new(name)).unwrap().total.cpus_milli =
+                cpus_milli;
+        }
+        cluster.state.settings.dropout_tolerance_ms = Some(40_000);
+        let apps = loss(&cluster, "a", &Holdings::default()).apps;
+        let (first, second) = (&apps[&AppId::new(first)], &apps[&AppId::new(second)]);
+        assert_eq!((first.running, first.delay_ms, second.running), (1, 60_000, 0));
+    }
+}
+
 /// Records a backup with or without the cluster's only item, and returns that item.
 fn record_backup(cluster: &mut TestCluster, is_saved: bool) -> DataItem {
     let item = cluster.state.all_data_items().pop_first().expect("the app has a volume");

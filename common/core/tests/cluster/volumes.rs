@@ -8,7 +8,7 @@ use bramble_core::volumes::{
     Evacuation, Observations, RemovalObstacle, failing_copies, manual_failover, move_to_retry,
     orphans_named, promotion_before_removal, reconcile, removal_obstacle,
 };
-use bramble_core::what_if::{BestCopy, data_on};
+use bramble_core::what_if::{BestCopy, Facts, data_on, loss_of};
 use std::collections::BTreeMap;
 
 const AFTER_MS: u64 = 20_000;
@@ -263,6 +263,28 @@ fn the_app_follows_a_failover_after_the_delay() {
     let hosts: Vec<_> =
         tasks.map(|instance| instance.task.as_ref().unwrap().agent_id.as_str()).collect();
     assert_eq!(hosts, ["n2"]);
+}
+
+#[test]
+fn a_pending_failover_keeps_room_for_its_task() {
+    let mut cluster = replicated(Some(AFTER_MS));
+    set_reachable(&mut cluster, true);
+    let only_on = |node: &str| {
+        let value = Some(node.into());
+        vec![Constraint { field: "hostname".into(), operator: Operator::Like, value }]
+    };
+    // It fits on n2 only without /db.
+    let mut web = App { constraints: only_on("n[12]"), ..app("/web", 1) };
+    web.resources.cpus_milli = 1001 - cluster.stored("/db").app.resources.cpus_milli;
+    web.unreachable = UnreachableStrategy::After { inactive_ms: 0, expunge_ms: 0 };
+    cluster.create(web);
+    cluster.settle();
+    let reports = &[(AgentId::new("n2"), [(id(&cluster), report(None))].into())].into();
+    let voters = &cluster.state.nodes.keys().map(|id| (id.clone(), true)).collect();
+    let (state, offers) = (&cluster.state, &cluster.offers());
+    let facts = Facts { state, offers, reports, holdings: &<_>::default(), voters };
+    let db = &loss_of(&facts, &NodeId::new("n1")).apps[&AppId::new("/db")];
+    assert_eq!((db.running, &db.moves_to), (1, &[AgentId::new("n2")].into()));
 }
 
 #[test]
@@ -560,7 +582,7 @@ fn orphans_are_found_by_their_whole_name() {
 }
 
 #[test]
-fn a_task_whose_volume_stays_on_a_drained_node_fits_nowhere() {
+fn a_task_whose_volume_stays_on_a_full_or_drained_node_fits_nowhere() {
     let app = replicated(None).stored("/db").app.clone();
     let storage = Some(StorageSupport { btrfs_missing: None });
     let agents =
@@ -572,10 +594,15 @@ fn a_task_whose_volume_stays_on_a_drained_node_fits_nowhere() {
         node: Some(AgentId::new("n1")),
         ..NewVolume::default()
     }))));
+    let unplaced = |cluster: &TestCluster, offers| {
+        bramble_core::scheduler::forecast_pending(&cluster.state, offers, &app).unplaced
+    };
+    let mut offers = cluster.offers();
+    assert_eq!(unplaced(&cluster, offers.clone()), 0);
+    offers[0].free = Resources::default();
+    assert_eq!(unplaced(&cluster, offers), 1);
     cluster.must(Command::Drain { agent_id: AgentId::new("n1") });
-    let forecast =
-        bramble_core::scheduler::forecast_pending(&cluster.state, cluster.offers(), &app);
-    assert_eq!((forecast.unplaced, forecast.placements), (1, BTreeMap::new()));
+    assert_eq!(unplaced(&cluster, cluster.offers()), 1);
 }
 
 #[test]

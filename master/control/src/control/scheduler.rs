@@ -12,6 +12,7 @@ use bramble_core::deploy::prefer_holders;
 use bramble_core::event::Event;
 use bramble_core::model::{InstanceId, Resources};
 use bramble_core::scheduler::{self, Placement, Policy};
+use bramble_core::volumes::{keep_room, pending_failovers};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -107,6 +108,13 @@ fn schedule(
             .any(|request| request.fixed.is_some())
         {
             offers = scheduler::with_fixed_ports(state, offers.into_owned(), &demands).into();
+        }
+        if !offers.is_empty() && !state.unreachable_since.is_empty() {
+            let book = &control.leader_state.volumes;
+            let pending = book.read(|reports| pending_failovers(state, reports, book.voters()));
+            if !pending.is_empty() {
+                keep_room(&pending, offers.to_mut());
+            }
         }
         control.frameworks.restrict(state, &offers, &mut demands, now);
         // The commit of a batch starts the next pass.

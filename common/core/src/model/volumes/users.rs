@@ -19,6 +19,14 @@ pub struct VolumeUser<'a> {
     pub volumes: BTreeSet<&'a VolumeId>,
 }
 
+impl Instance {
+    /// Returns the instance's own volumes, and the named ones of its task.
+    pub fn mounted_volumes(&self) -> impl Iterator<Item = &VolumeId> {
+        let reserved = self.reservation.iter().flat_map(Reservation::volume_ids);
+        reserved.chain(self.task.iter().flat_map(|task| task.volumes.values()))
+    }
+}
+
 impl State {
     /// Returns the named volumes of an app that exist.
     pub fn named_volumes_of(&self, app: &App) -> BTreeSet<&VolumeId> {
