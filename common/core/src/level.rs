@@ -28,6 +28,8 @@ pub enum Gate {
     ClosedByDefault,
     /// A container with Docker's lifecycle keeps its writable layer when it restarts.
     RetainedLayers,
+    /// Writable host paths are items, and apps wait for every volume that has lost its data.
+    KnownData,
 }
 
 impl Gate {

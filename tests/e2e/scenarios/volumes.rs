@@ -479,3 +479,22 @@ fn a_volume_that_cannot_grow_to_its_recorded_size_works_until_it_can() {
     eventually("the problem is gone", || (!has_problem(&node)).then_some(()));
     assert_eq!(file_system_mib(&node.run_dir()), 256);
 }
+
+#[e2e]
+fn an_app_waits_for_a_volume_whose_first_import_was_interrupted() {
+    let node = Node::start();
+    let mut command = node.command(&["volume", "import", "db"]);
+    let mut client = command.stdin(std::process::Stdio::piped()).spawn().unwrap();
+    eventually("the new volume", || node.volume("db").is_object().then_some(()));
+    client.kill().unwrap();
+    client.wait().unwrap();
+
+    let app = volume_app("app", "db", "exec sleep 1000");
+    node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
+    node.doctor_reports("waits for its data");
+    assert!(node.tasks("app").is_empty());
+    sh(node.root(), "mkdir files && echo imported > files/row && tar -cf db.tar -C files .");
+    let archive = std::fs::read(node.root().join("db.tar")).unwrap();
+    assert!(node.bramble_with_input(&["volume", "import", "db"], &archive).status.success());
+    assert_eq!(node.shell("app", "cat data/row"), "imported\n");
+}

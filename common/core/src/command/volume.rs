@@ -101,6 +101,9 @@ pub struct NewVolume {
     /// Existing data that becomes the named volume, in place and with its id: a persistent volume,
     /// or data that has no record.
     pub from: Option<(VolumeId, Option<FoundVolume>)>,
+    /// No task mounts the volume until data has been imported.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_data: bool,
 }
 
 /// Data that an agent has reported.

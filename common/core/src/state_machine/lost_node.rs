@@ -13,6 +13,8 @@ use std::sync::Arc;
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Awaited {
     BackedUp,
+    /// Also the volumes that a task has used.
+    Used,
     /// The user may have a backup that the cluster does not know.
     All,
 }
@@ -20,7 +22,11 @@ pub(super) enum Awaited {
 impl Awaited {
     fn includes(self, state: &State, item: &DataItem) -> bool {
         let record = state.item_record(item);
-        let is_known = record.awaits_restore || record.saved_at().is_some();
+        let was_used = || {
+            let volume = state.volume_named(&item.to_string());
+            self == Self::Used && volume.is_some_and(|(_, volume)| volume.provisioned)
+        };
+        let is_known = record.awaits_restore || record.saved_at().is_some() || was_used();
         state.follows(replay::NODE_LOSS) && (self == Self::All || is_known)
     }
 }

@@ -5,6 +5,7 @@ use super::membership::rotate_token;
 use super::{instances, networks, retention, rotation, volume_owners};
 use crate::command::Rejection;
 use crate::event::Event;
+use crate::level::Gate;
 use crate::model::{
     Instance, InstanceId, NodeId, NodeRole, NodeTombstone, REMOVED_MAX, Reservation, SealedToken,
     State,
@@ -55,7 +56,8 @@ pub(super) fn remove_node(
         lost_node::await_paths(state, &agent_name, Awaited::BackedUp);
     }
     lost_node::remove_namesake(state, &agent_id);
-    events.extend(lost_node::await_volumes(state, &agent_id, Awaited::BackedUp));
+    let awaited = if state.supports(Gate::KnownData) { Awaited::Used } else { Awaited::BackedUp };
+    events.extend(lost_node::await_volumes(state, &agent_id, awaited));
     events.extend(volume_owners::leave_node(state, &agent_id));
     let is_on_node = |i: &&Instance| {
         let placed = i.task.as_ref().is_some_and(|task| task.agent_id == agent_id);

@@ -94,7 +94,7 @@ fn create(state: &mut State, new: &NewVolume) -> Result<(), VolumeRejection> {
     let (id, base) = match &new.from {
         None => {
             let id = VolumeId::named(&new.name, state.now, state.applied_index);
-            (id, VolumeRecord { seed: new.seed.clone(), ..empty })
+            (id, VolumeRecord { seed: new.seed.clone(), awaits_restore: new.awaits_data, ..empty })
         }
         Some((id, None)) => {
             let existing = state.existing_volume(id)?;

@@ -94,18 +94,23 @@ fn record_backup(cluster: &mut TestCluster, is_saved: bool) -> DataItem {
 }
 
 #[test]
-fn an_instance_waits_for_its_lost_volume_only_if_a_backup_has_it() {
-    for is_saved in [false, true] {
+fn an_instance_waits_for_its_lost_volume_if_it_was_used_or_saved() {
+    for (is_used, is_saved) in [(false, false), (true, false), (false, true)] {
         let mut cluster = deployed(&["a", "b", "c"], [resident("/db", 1, 8)]);
         let (node, item) = (host_of(&cluster, "/db"), record_backup(&mut cluster, is_saved));
         let predicted = loss(&cluster, &node, &Holdings::default());
         assert_eq!(predicted.data[&item] != BestCopy::None, is_saved);
         assert!(matches!(predicted.apps[&AppId::new("/db")].risk, Some(Risk::SingleCopy { .. })));
+        let id = cluster.state.volumes.keys().next().unwrap().clone();
+        cluster.state.volumes.update(&id, |volume| volume.provisioned = is_used);
         cluster.remove_node(&node);
         cluster.clock += 400_000;
         cluster.settle();
-        assert_eq!(cluster.place().decisions.is_empty(), is_saved);
-        assert_eq!(cluster.state.item_record(&item).awaits_restore, is_saved);
+        assert_eq!(cluster.place().decisions.is_empty(), is_used || is_saved);
+        assert_eq!(cluster.state.item_record(&item).awaits_restore, is_used || is_saved);
+        cluster.must(Command::ChangeBackups(BackupChange::Release(item)));
+        cluster.finish();
+        assert_ne!(host_of(&cluster, "/db"), node);
     }
 }
 

@@ -181,6 +181,9 @@ pub struct VolumeSettings {
     pub from: Option<String>,
     /// A files image that populates the new volume.
     pub seed: Option<String>,
+    /// Keeps apps off the new volume until an import has succeeded.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_data: bool,
 }
 
 /// The body of a move, a failover or a rollback.

@@ -9,7 +9,7 @@ use crate::determinism;
 use crate::master::MasterHandles;
 use crate::planted::{self, Planted};
 use crate::port::Port;
-use bramble_core::command::{AppChange, Command, VolumeChange};
+use bramble_core::command::{AppChange, BackupChange, Command, VolumeChange};
 use bramble_core::model::*;
 use bramble_core::volumes::{promotion_before_removal, removal_obstacle, report_of};
 use bramble_master::propose::Propose;
@@ -73,8 +73,24 @@ impl Operator {
         self.propose(Command::ChangeVolume(change)).await
     }
 
+    /// Starts the apps that wait for the volumes of a removed node, of which there is no backup.
+    async fn give_up_lost_data(&self) -> Option<()> {
+        let lost = self.read(|state, _| {
+            let lost = state
+                .volumes
+                .values()
+                .filter(|volume| volume.awaits_restore && volume.node.is_none());
+            Vec::from_iter(lost.map(|volume| DataItem::Volume(volume.name.clone())))
+        });
+        for item in lost {
+            self.propose(Command::ChangeBackups(BackupChange::Release(item))).await?;
+        }
+        Some(())
+    }
+
     async fn act(&self) -> Option<u64> {
         self.set_up().await?;
+        self.give_up_lost_data().await?;
         let is_finishing = self.storage.ledger().is_finishing;
         if is_finishing {
             return self.repair().await;

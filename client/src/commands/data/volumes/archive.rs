@@ -101,7 +101,7 @@ pub(crate) async fn import_with(
         client
             .send(
                 op::CreateVolume::new(),
-                &VolumeSettings { name: Some(name.into()), ..<_>::default() },
+                &VolumeSettings { name: Some(name.into()), awaits_data: true, ..<_>::default() },
             )
             .await?;
     }

@@ -86,8 +86,8 @@ impl NodeVolumes {
         }
         if !abandoned.is_empty() {
             note!(
-                "These volumes are on {node}. Their data stays on its disk. Apps wait for a restore of those that \
-                 have a backup, and otherwise restart on other nodes with empty volumes:\n{}",
+                "These volumes are on {node}. Their data stays on its disk. Their apps wait until you restore it \
+                 or give it up; `bramble doctor` has the commands:\n{}",
                 table(abandoned).render().trim_end()
             );
         }

@@ -7,6 +7,7 @@ use crate::change;
 use crate::error::ApiError;
 use crate::native::agents;
 use bramble_core::command::{Command, NewVolume, Rejection, VolumeChange};
+use bramble_core::level::Gate;
 use bramble_core::model::{
     AgentId, BYTES_PER_MIB, REPLICATED_BYTES_MIN, Replication, ReplicationOptions, State, VolumeId,
     volume_name_error,
@@ -126,6 +127,7 @@ pub(crate) async fn create(
             replication,
             seed: settings.seed.clone(),
             from: source.map(|(id, found, _)| (id, found)),
+            awaits_data: settings.awaits_data && state.supports(Gate::KnownData),
         })
     })?;
     let (source, size_bytes) = (new.from.as_ref().map(|(id, _)| id.clone()), new.size_bytes);
@@ -151,6 +153,7 @@ pub(crate) async fn update(
         ("seed", seed),
     ];
     let fixed = fixed.into_iter().find(|(_, value)| value.is_some()).map(|(field, _)| field);
+    let fixed = fixed.or(settings.awaits_data.then_some("awaitsData"));
     if let Some(field) = fixed.or((!settings.labels.is_empty()).then_some("labels")) {
         return Err(invalid(field, "cannot be changed"));
     }
