@@ -274,9 +274,16 @@ fn last_change(path: &Path) -> SystemTime {
 /// Returns the disk usage of a directory tree in bytes. Files removed during the walk count as
 /// zero.
 pub(crate) fn bytes_in(path: &Path) -> u64 {
+    bytes_up_to(path, u64::MAX)
+}
+
+/// Like [`bytes_in`], but stops once the result exceeds `bytes_max`.
+pub(crate) fn bytes_up_to(path: &Path, bytes_max: u64) -> u64 {
     let mut bytes = 0u64;
     let mut directories = vec![path.to_path_buf()];
-    while let Some(directory) = directories.pop() {
+    while let Some(directory) = directories.pop()
+        && bytes <= bytes_max
+    {
         let Ok(entries) = std::fs::read_dir(&directory) else { continue };
         for entry in entries.flatten() {
             match entry.metadata() {

@@ -86,6 +86,9 @@ impl BackupContents {
 pub enum PathStep {
     /// The reply is followed by a [`PathStatus`] frame.
     Inspect,
+    /// Examines the path before its first backup. The reply is followed by an optional
+    /// [`bramble_core::model::SkippedPath`].
+    Survey,
     /// Receives the data, and leaves the current files as they are.
     Stage(crate::volume::VolumeRequest),
     /// The reply is followed by a [`crate::native::RestoredPath`] frame.

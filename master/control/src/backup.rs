@@ -14,6 +14,7 @@ mod path_restore;
 mod pause;
 mod restore;
 mod saved;
+mod survey;
 
 pub use automatic::AutomaticBackups;
 pub use error::FullBackupError;

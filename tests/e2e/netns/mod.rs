@@ -21,6 +21,7 @@ mod formation;
 mod framework_results;
 mod frameworks;
 mod getting_started;
+mod host_data;
 mod jobs;
 mod journal;
 mod key_rotation;

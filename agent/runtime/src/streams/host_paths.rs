@@ -3,8 +3,8 @@
 use super::{StreamError, Streams};
 use crate::disk_bound;
 use crate::host_access::resolve;
-use crate::volumes::PathReplacement;
-use bramble_core::model::PathGrant;
+use crate::volumes::{PathReplacement, survey};
+use bramble_core::model::{PathGrant, UNDECIDED_PATH_BYTES_MAX};
 use bramble_net::{RecvStream, SendStream, write_frame};
 use bramble_protocol::backup::{PathStatus, PathStep};
 use bramble_protocol::message::StreamReply;
@@ -61,6 +61,10 @@ impl Streams {
                     .await;
             }
             (_, Some(refusal)) => refusal,
+            (PathStep::Survey, None) => {
+                let skipped = disk_bound::call(|| survey(path.as_ref(), UNDECIDED_PATH_BYTES_MAX));
+                return respond(send, skipped).await;
+            }
             (PathStep::Stage(request), None) => {
                 return Ok(disk_bound::run(self.volumes.host_paths().stage(
                     &replacement,

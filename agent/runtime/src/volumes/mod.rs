@@ -29,6 +29,7 @@ mod roles;
 mod scrub;
 mod store;
 mod streams;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -42,6 +43,7 @@ pub use headroom::Headroom;
 pub(crate) use host_disk::HostDisk;
 pub(crate) use path_replacement::PathReplacement;
 pub use streams::{Incoming, Outgoing, Peers, Stream};
+pub(crate) use survey::survey;
 pub use users::Users;
 
 use crate::disk_bound;

@@ -16,10 +16,10 @@ pub struct ContentArgs {
     /// Copy volumes without snapshots while their apps write, which can corrupt the copy of a database
     #[arg(long)]
     live: bool,
-    /// Leave out a volume, or the bound paths of projects below an absolute path (repeatable)
+    /// Leave out a volume, or the bound paths and host paths below an absolute path (repeatable)
     #[arg(long, value_name = "VOLUME|PATH", value_parser = crate::commands::args::name)]
     exclude: Vec<String>,
-    /// Include a directory of a node, which is copied live (repeatable)
+    /// Include a directory of a node that no app writes to, or that has more than 10 GB (repeatable)
     #[arg(long, value_name = "NODE:PATH", value_parser = host_directory)]
     host_dir: Vec<HostDirectory>,
 }

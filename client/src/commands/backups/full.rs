@@ -90,9 +90,7 @@ async fn check_outside_items(
     let items = client.data_items().await?.items;
     let bound =
         items.iter().filter(|view| view.project.is_some()).filter_map(|view| view.item.path());
-    let included = bound.filter(|host| {
-        !options.exclude.iter().any(|parent| Path::new(&host.path).starts_with(parent))
-    });
+    let included = bound.filter(|host| !options.excludes(host));
     for host in included.chain(&options.host_directories).filter(|host| host.node == node) {
         if Path::new(&host.path).canonicalize().is_ok_and(|path| real.starts_with(path)) {
             bail!(

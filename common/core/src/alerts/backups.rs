@@ -1,7 +1,7 @@
 //! The alerts about scheduled backups.
 
 use super::{Alert, AlertKind, AlertSubject};
-use crate::model::{DataItem, HostDirectory, Offer, State, Time};
+use crate::model::{DataItem, HostDirectory, Offer, SkippedPath, State, Time};
 use crate::remedy::{Operation, Remedy};
 
 pub(super) fn alert(state: &State, now: Time) -> Option<Alert> {
@@ -35,6 +35,33 @@ pub(super) fn alert(state: &State, now: Time) -> Option<Alert> {
         )
     };
     Some(AlertSubject::Cluster.alert(AlertKind::BackupOverdue, what, remedy))
+}
+
+/// Returns an alert if the scheduled backups leave out host paths until the user has decided on them.
+pub(super) fn undecided_paths(state: &State) -> Option<Alert> {
+    let options = &state.backups.as_ref()?.settings.options;
+    let is_undecided = |path: &HostDirectory| {
+        state.skipped_path(path) == Some(SkippedPath::Large)
+            && !options.includes(path)
+            && !options.excludes(path)
+    };
+    state.skipped_paths.values().find(|skipped| **skipped == SkippedPath::Large)?;
+    let path = state.host_data_directories().find(is_undecided)?;
+    let name = |directory: &HostDirectory| DataItem::Path(directory.clone()).to_string();
+    // Each flag replaces its list.
+    let include = Operation::ChangeBackupContents {
+        host_directories: options.host_directories.iter().chain([&path]).map(name).collect(),
+        exclude: Vec::new(),
+    };
+    let exclude = Operation::ChangeBackupContents {
+        host_directories: Vec::new(),
+        exclude: options.exclude.iter().chain([&path.path]).cloned().collect(),
+    };
+    Some(AlertSubject::Cluster.alert(
+        AlertKind::BackupUndecided,
+        format!("{} has more than 10 GB, so backups leave it out until you decide", name(&path)),
+        Remedy::run("back it up", include).and_run("or leave it out", exclude),
+    ))
 }
 
 /// Returns an alert for each path for which apps wait.

@@ -128,6 +128,8 @@ alert_kinds! {
     BackupFailed: "backup-failed", Cluster, Immediate;
     /// Two scheduled backups in a row are due, because the first has not finished or backups are paused.
     BackupOverdue: "backup-overdue", Cluster, Short;
+    /// Scheduled backups leave out a [host path](backups.md#host-paths) of more than 10 GB that is neither named nor excluded.
+    BackupUndecided: "backup-undecided", Cluster, Short;
     /// An image could not be [copied](images.md#spare-copies), although no registry has it or a volume's
     /// replica needs it.
     ImageSingleCopy: "image-single-copy", Cluster, Short;

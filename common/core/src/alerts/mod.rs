@@ -158,6 +158,7 @@ pub fn derived_alerts(state: &State, offers: &[Offer], now: Moment) -> Vec<Alert
     alerts.extend(workloads::alerts(state, now.cluster_time));
     alerts.extend(routes::alerts(state, now.cluster_time));
     alerts.extend(backups::alert(state, now.date));
+    alerts.extend(backups::undecided_paths(state));
     alerts.extend(backups::awaited_paths(state, offers));
     alerts.extend(tokens::alerts(state, now));
     alerts

@@ -1,10 +1,11 @@
 //! Lists what a full backup copies, how it does so, and what it leaves out.
 
 use super::{ItemError, UndecidedCopies};
+use crate::level::Gate;
 use crate::model::{
     AgentId, App, AppId, BackupOptions, DataItem, ExternalSource, GroupId, HostDirectory,
-    LocalPaths, PAUSE_LIMIT_DEFAULT_MS, PlainVolumeCopy, State, TaskId, TaskState, VolumeFormat,
-    VolumeId, VolumeRecord,
+    LocalPaths, PAUSE_LIMIT_DEFAULT_MS, PlainVolumeCopy, SkippedPath, State, TaskId, TaskState,
+    VolumeFormat, VolumeId, VolumeRecord,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -136,7 +137,49 @@ fn unmounted_paths(state: &State) -> BTreeSet<String> {
     omitted
 }
 
-/// Returns the directories that the options name, and the bound paths of projects that are not excluded.
+/// Returns the host paths that a backup would copy for the first time, although the user has not named them.
+pub fn paths_to_survey(state: &State, options: &BackupOptions) -> Vec<(AgentId, HostDirectory)> {
+    let directories = state.written_host_directories().into_keys().filter(|directory| {
+        let record = state.item_record(&DataItem::Path(directory.clone()));
+        record.saved_at().is_none() && !record.awaits_restore && !options.excludes(directory)
+    });
+    directories
+        .filter_map(|directory| Some((state.agent_named(&directory.node)?.id.clone(), directory)))
+        .filter(|(agent_id, _)| state.agent_supports(agent_id, Gate::KnownData))
+        .collect()
+}
+
+/// Explains why a backup leaves out a host path that holds data.
+fn omission(
+    state: &State,
+    options: &BackupOptions,
+    directory: &HostDirectory,
+) -> Option<&'static str> {
+    let repository = state.backups.as_ref().map(|backups| &backups.settings.repository);
+    let agent = state.agent_named(&directory.node);
+    if options.host_directories.contains(directory) {
+        None
+    } else if options.excludes(directory) {
+        Some("which was excluded")
+    } else if repository.is_some_and(|repository| {
+        repository.node.as_ref() == Some(&directory.node)
+            && directory.contains(&repository.location)
+    }) {
+        Some("which contains the backup repository")
+    } else if agent.is_some_and(|agent| !state.agent_supports(&agent.id, Gate::KnownData)) {
+        Some("whose node has not been upgraded")
+    } else {
+        match state.skipped_path(directory)? {
+            SkippedPath::Missing => Some("which does not exist"),
+            SkippedPath::Large if !options.includes(directory) => {
+                Some("which has more than 10 GB. Name it with --host-dir, or with --exclude")
+            }
+            SkippedPath::Large | SkippedPath::NotData => None,
+        }
+    }
+}
+
+/// Returns the directories that the options name, and the bound paths and host paths that are not left out.
 fn host_directories(
     state: &State,
     options: &BackupOptions,
@@ -144,26 +187,40 @@ fn host_directories(
 ) -> BTreeSet<HostDirectory> {
     let mut all = options.host_directories.clone();
     for directory in state.bound_directories().into_keys() {
-        let (HostDirectory { node, path }, is_below) =
-            (&directory, |parent: &String| Path::new(&directory.path).starts_with(parent));
-        if all.iter().any(|parent| parent.node == *node && is_below(&parent.path)) {
+        let HostDirectory { node, path } = &directory;
+        if all.iter().any(|parent| parent.node == *node && parent.contains(path)) {
             continue;
         }
-        if options.exclude.iter().any(is_below) {
+        if options.excludes(&directory) {
             omitted.push(format!("the bound path {node}:{path}, which was excluded"));
         } else {
             all.insert(directory.clone());
         }
     }
+    for directory in state.host_data_directories() {
+        match omission(state, options, &directory) {
+            Some(reason) => {
+                omitted.push(format!("the host path {}, {reason}", DataItem::Path(directory)))
+            }
+            None => drop(all.insert(directory)),
+        }
+    }
     all
 }
 
-/// Returns the apps that can write in a directory through their bound paths.
+/// Returns the apps that can write in a directory through their bound paths or host paths.
 fn writers(state: &State, HostDirectory { node, path }: &HostDirectory) -> BTreeSet<AppId> {
     let overlaps =
         |bound: &str| Path::new(bound).starts_with(path) || Path::new(path).starts_with(bound);
     let apps = state.apps.values().map(|record| &record.app);
-    apps.filter(|app| app.pinned_node() == Some(node) && app.written_bound_paths().any(overlaps))
+    let writes = |app: &App| {
+        if state.supports(Gate::KnownData) {
+            app.written_paths().any(overlaps)
+        } else {
+            app.written_bound_paths().any(overlaps)
+        }
+    };
+    apps.filter(|app| app.pinned_node() == Some(node) && writes(app))
         .map(|app| app.id.clone())
         .collect()
 }
@@ -350,7 +407,7 @@ fn add_hooks(state: &State, app: &App, plan: &mut BackupPlan) {
     }
 }
 
-/// Describes the shares and host paths that an app mounts, except for those in the backup.
+/// Describes the shares that an app mounts, and its host paths that are neither items nor in the backup.
 fn outside_data(state: &State, app: &App, options: &BackupOptions) -> Vec<String> {
     let volumes = || app.container.iter().flat_map(|container| &container.volumes);
     let mut data: Vec<String> = volumes()
@@ -361,7 +418,17 @@ fn outside_data(state: &State, app: &App, options: &BackupOptions) -> Vec<String
         .collect();
     let tasks = state.instances_of(&app.id).filter_map(|instance| instance.task.as_ref());
     let nodes: BTreeSet<String> = tasks.map(|task| state.agent_name(&task.agent_id)).collect();
-    for path in app.host_paths() {
+    let paths = if app.is_pod() {
+        Vec::from_iter(app.host_paths())
+    } else if state.supports(Gate::KnownData)
+        && app.pinned_node().is_some()
+        && state.apps.contains_key(&app.id)
+    {
+        Vec::new()
+    } else {
+        Vec::from_iter(app.host_data_paths())
+    };
+    for path in paths {
         let saved = options
             .host_directories
             .iter()

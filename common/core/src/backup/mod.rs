@@ -5,7 +5,9 @@ mod error;
 mod placement;
 mod restore;
 
-pub use contents::{BackupPlan, CopyMethod, CopySet, Hook, PauseTarget, PlannedItem, plan_backup};
+pub use contents::{
+    BackupPlan, CopyMethod, CopySet, Hook, PauseTarget, PlannedItem, paths_to_survey, plan_backup,
+};
 pub use error::{ItemError, RestorePlanError, UndecidedCopies};
 pub use placement::RestoreRequest;
 pub(crate) use placement::repin;

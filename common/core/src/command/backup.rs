@@ -43,6 +43,8 @@ pub enum BackupChange {
         items: Vec<(DataItem, Vec<crate::model::PathGrant>)>,
     },
     Verified(Verification),
+    /// Records what the nodes have found at host paths that no backup has.
+    Surveyed(Vec<(DataItem, Option<crate::model::SkippedPath>)>),
     /// Stops the tasks that mount a path, until it is released.
     Hold(crate::model::HostDirectory),
     /// Lets tasks use an item with the data that it has now.

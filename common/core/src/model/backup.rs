@@ -28,6 +28,18 @@ pub enum PlainVolumeCopy {
     Live,
 }
 
+impl BackupOptions {
+    /// Whether the user has named the directory, or one above it.
+    pub fn includes(&self, directory: &HostDirectory) -> bool {
+        let mut named = self.host_directories.iter();
+        named.any(|parent| parent.node == directory.node && parent.contains(&directory.path))
+    }
+
+    pub fn excludes(&self, directory: &HostDirectory) -> bool {
+        self.exclude.iter().any(|parent| std::path::Path::new(&directory.path).starts_with(parent))
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct HostDirectory {
     /// The name of the node.

@@ -27,7 +27,7 @@ pub struct ItemRecord {
     pub scheduled: Option<Time>,
     /// The same for a backup in a directory, with that directory on the client's computer.
     pub directory: Option<(Time, String)>,
-    /// The project that binds the path.
+    /// The project that mounts the path.
     pub project: Option<GroupId>,
     /// Root's bind grants at and below the path. The successor of a lost node inherits them.
     pub grants: Vec<PathGrant>,
@@ -164,6 +164,8 @@ impl State {
                 paths.insert(bound);
             }
         }
+        // Each is an item of its own, because a directory above it may be too large to copy.
+        paths.extend(self.host_data_directories());
         let volumes = self.volumes.values().map(|volume| DataItem::Volume(volume.name.clone()));
         volumes.chain(paths.into_iter().map(DataItem::Path)).collect()
     }
@@ -278,7 +280,10 @@ impl State {
                     app.pinned_node() == Some(&directory.node)
                         && app.bound_paths().any(|path| path == directory.path)
                 });
-                let Some(app) = binder else { return self.backup_items.get(item)?.project.clone() };
+                let user = binder
+                    .map(|app| &**app)
+                    .or_else(|| self.written_host_directories().remove(directory));
+                let Some(app) = user else { return self.backup_items.get(item)?.project.clone() };
                 app.id.to_string()
             }
         };

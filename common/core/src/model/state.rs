@@ -137,6 +137,9 @@ pub struct State {
     pub restore: Option<super::RestoreRecord>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub backup_items: BTreeMap<super::DataItem, super::ItemRecord>,
+    /// The host paths that the last backups have left out.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub skipped_paths: BTreeMap<super::DataItem, super::SkippedPath>,
     /// Compose projects, by their group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub projects: BTreeMap<GroupId, Arc<super::ProjectRecord>>,

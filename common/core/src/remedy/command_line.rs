@@ -110,6 +110,9 @@ impl Operation {
 
             Self::BackupStatus => new("backup status"),
             Self::ScheduleBackups => new("backup schedule"),
+            Self::ChangeBackupContents { host_directories, exclude } => new("backup schedule")
+                .repeated("--host-dir", host_directories)
+                .repeated("--exclude", exclude),
             Self::UnscheduleBackups => new("backup unschedule"),
             Self::ResumeBackups => new("backup resume"),
             Self::RunBackup => new("backup run"),
@@ -197,6 +200,10 @@ impl Line {
 
     fn option(self, flag: &'static str, value: &Option<String>) -> Self {
         self.flag(flag, value.is_some()).args(value)
+    }
+
+    fn repeated(self, flag: &'static str, values: &[String]) -> Self {
+        values.iter().fold(self, |line, value| line.words(flag).arg(value))
     }
 
     fn options(self, options: &BTreeMap<String, String>) -> Self {

@@ -185,6 +185,11 @@ pub enum Operation {
 
     BackupStatus,
     ScheduleBackups,
+    /// Replaces the schedule's lists that are not empty here.
+    ChangeBackupContents {
+        host_directories: Vec<String>,
+        exclude: Vec<String>,
+    },
     UnscheduleBackups,
     ResumeBackups,
     RunBackup,

@@ -164,7 +164,7 @@ fn busy(volumes: &[&VolumeRecord]) -> Option<VolumeConflict> {
 }
 
 fn paused(state: &State, app: &App) -> Option<VolumeConflict> {
-    let path = app.written_bound_paths().next().filter(|_| state.paused_apps.contains(&app.id))?;
+    let path = state.paused_apps.get(&app.id).and(app.written_paths().next())?;
     Some(VolumeConflict::Busy { volume: path.into(), operation: "backup" })
 }
 

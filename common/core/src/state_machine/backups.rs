@@ -5,10 +5,11 @@ use crate::command::{BackupChange, Rejection, RestoredRecord};
 use crate::event::Event;
 use crate::model::{
     BackupFailure, BackupOptions, BackupSchedule, BackupSettings, DataItem, ItemRecord, PathGrant,
-    RestoreRecord, State, Time,
+    RestoreRecord, SkippedPath, State, Time,
 };
 use crate::replay;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub(super) fn change(state: &mut State, change: &BackupChange) -> Result<Vec<Event>, Rejection> {
@@ -40,6 +41,7 @@ pub(super) fn change(state: &mut State, change: &BackupChange) -> Result<Vec<Eve
         BackupChange::Verified(result) => {
             state.backups.as_mut().ok_or(Rejection::NoBackupSchedule)?.verification = result.clone()
         }
+        BackupChange::Surveyed(paths) => record_survey(state, paths),
         BackupChange::Hold(directory) => {
             // A snapshot stores the key as text, which cannot represent a relative path.
             let item = DataItem::from(DataItem::Path(directory.clone()).to_string());
@@ -85,6 +87,17 @@ fn record_saved(
         set(record, None);
         item.path().is_some() && record.project.is_none() && record.saved_at().is_some()
     });
+}
+
+fn record_survey(state: &mut State, paths: &[(DataItem, Option<SkippedPath>)]) {
+    for (item, skipped) in paths {
+        match skipped {
+            Some(skipped) => state.skipped_paths.insert(item.clone(), *skipped),
+            None => state.skipped_paths.remove(item),
+        };
+    }
+    let mounted = BTreeSet::from_iter(state.written_host_directories().into_keys());
+    state.skipped_paths.retain(|item, _| item.path().is_some_and(|path| mounted.contains(path)));
 }
 
 fn release(state: &mut State, item: &DataItem) {

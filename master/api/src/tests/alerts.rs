@@ -17,7 +17,8 @@ fn subject(kind: AlertKind) -> AlertSubject {
             AlertKind::NoQuorum
             | AlertKind::ClusterAddress
             | AlertKind::BackupFailed
-            | AlertKind::BackupOverdue,
+            | AlertKind::BackupOverdue
+            | AlertKind::BackupUndecided,
             _,
         ) => AlertSubject::Cluster,
         (AlertKind::Certificate, _) => AlertSubject::Host(HOST.into()),

@@ -134,6 +134,11 @@ labels! {
         LABEL_REQUIRED_PATHS = "BRAMBLE_REQUIRED_PATHS", "Host paths of the app's volumes, separated by commas";
         required_paths() -> Vec<&'a str> = parse::comma_list, Warn, NEW_TASKS;
 
+        /// Declares that these paths are the same on all nodes, or disposable. Backups leave them out, and the app
+        /// never waits for them.
+        "BRAMBLE_STATELESS_PATHS", "Host paths of the app's volumes, separated by commas";
+        stateless_paths() -> Vec<&'a str> = parse::comma_list, Warn, NEW_TASKS;
+
         /// Sets the owner and mode of secret files. Otherwise, only the task's user can read them.
         LABEL_SECRET_FILES = "BRAMBLE_SECRET_FILES",
             "A comma-separated list of `PATH=UID:GID:MODE`, such as `/run/secrets/key=0:0:0444`";

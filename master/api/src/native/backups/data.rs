@@ -6,7 +6,6 @@ use crate::error::ApiError;
 use crate::native::{parse, stream_permit, volumes::upload};
 use crate::transport::response::Typed;
 use axum::body::Body;
-use bramble_core::backup::plan_backup;
 use bramble_core::model::{BackupOptions, HostDirectory};
 use bramble_master::backup::FullBackupError;
 use bramble_master::backup::{Destination, FullBackup, PathRestore};
@@ -58,8 +57,7 @@ pub(crate) async fn send_data(
 ) -> Result<Typed<Binary>, ApiError> {
     let (leader, options): (_, BackupOptions) = (leader(call)?, parse(call, body).await?);
     let options = leader.store.read(|state| resolve_options(state, options))?;
-    let plan =
-        leader.store.read(|state| plan_backup(state, &options)).map_err(FullBackupError::from)?;
+    let plan = leader.plan_backup(&options).await?;
     respond_with_frames(call, |frames| async move {
         let (activity, started_at) =
             (leader.leader_state.backup.begin().ok_or(FullBackupError::Busy)?, leader.store.date());

@@ -9,7 +9,6 @@ use crate::backup::{BackupSource, FullBackupError};
 use crate::leader::Leader;
 use crate::leader::backup_activity::ActivityGuard;
 use crate::vault::Vault;
-use bramble_core::backup::plan_backup;
 use bramble_core::model::{BackupSchedule, Time, VolumeId};
 use bramble_io::backup as file;
 use bramble_protocol::backup::{BackupContents, ItemKind, backup_id, restic_host};
@@ -112,7 +111,7 @@ impl Run<'_> {
         let passphrase =
             leader.store.read(|state| vault.open(state, &BackupSecret::Passphrase.name()))?;
         let passphrase = passphrase.ok_or(FullBackupError::NoPassphrase)?;
-        let plan = leader.store.read(|state| plan_backup(state, options))?;
+        let plan = leader.plan_backup(options).await?;
         let state = blocking(move || Ok(source()?)).await?;
         let backup = FullBackup {
             leader,

@@ -1,0 +1,81 @@
+//! Decides which host paths hold data, and are therefore [items](super::DataItem).
+
+use super::{App, DataItem, HostDirectory, State, Volume, VolumeMode, is_time_zone_path};
+use crate::level::Gate;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// A backup copies a larger host path only once the user has named it.
+pub const UNDECIDED_PATH_BYTES_MAX: u64 = 10_000_000_000;
+
+const SYSTEM_DIRECTORIES: [&str; 6] = ["/proc", "/sys", "/dev", "/run", "/var/run", "/tmp"];
+
+/// Why backups leave out a host path that they have never copied, as its node reports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SkippedPath {
+    /// A socket, a device or a path on a network file system. It is not an item.
+    NotData,
+    Missing,
+    /// It has more than [`UNDECIDED_PATH_BYTES_MAX`].
+    Large,
+}
+
+fn is_system_path(path: &str) -> bool {
+    let is_below = |directory: &&str| Path::new(path).starts_with(directory);
+    path.is_empty() || is_time_zone_path(path) || SYSTEM_DIRECTORIES.iter().any(is_below)
+}
+
+impl App {
+    /// Returns the host paths in which the app may keep data, without trailing slashes.
+    pub fn host_data_paths(&self) -> impl Iterator<Item = &str> {
+        let volumes = self.container.iter().flat_map(|container| &container.volumes);
+        let written = volumes.filter_map(|volume| match volume {
+            Volume::Host { host_path, mode: VolumeMode::ReadWrite, .. } => Some(host_path),
+            _ => None,
+        });
+        let is_exempt = |path: &str| {
+            let exempt = self.policy().stateless_paths();
+            exempt.iter().any(|parent| Path::new(path).starts_with(parent))
+        };
+        written
+            .filter(|path| path.starts_with('/'))
+            .map(|path| path.trim_end_matches('/'))
+            .filter(move |path| !is_system_path(path) && !is_exempt(path))
+    }
+
+    /// Returns the bound paths and host paths in which the app may keep data.
+    pub fn written_paths(&self) -> impl Iterator<Item = &str> {
+        self.written_bound_paths().chain(self.host_data_paths())
+    }
+}
+
+impl State {
+    /// Returns the host paths in which apps that are pinned to a node may keep data, each with such an app.
+    pub fn written_host_directories(&self) -> BTreeMap<HostDirectory, &App> {
+        let mut directories = BTreeMap::new();
+        if !self.supports(Gate::KnownData) {
+            return directories;
+        }
+        for app in self.apps.values().map(|record| &*record.app) {
+            let Some(node) = app.pinned_node() else { continue };
+            for path in app.host_data_paths() {
+                let directory = HostDirectory { node: node.into(), path: path.into() };
+                directories.entry(directory).or_insert(app);
+            }
+        }
+        directories
+    }
+
+    /// Returns the [`State::written_host_directories`] that are not known to hold no data.
+    pub fn host_data_directories(&self) -> impl Iterator<Item = HostDirectory> {
+        let directories = self.written_host_directories().into_keys();
+        directories.filter(|directory| self.skipped_path(directory) != Some(SkippedPath::NotData))
+    }
+
+    pub fn skipped_path(&self, directory: &HostDirectory) -> Option<SkippedPath> {
+        let item = DataItem::Path(directory.clone());
+        let was_saved = self.item_record(&item).saved_at().is_some();
+        if was_saved { None } else { self.skipped_paths.get(&item).copied() }
+    }
+}

@@ -1,0 +1,44 @@
+//! Plans a full backup, after the nodes have examined the host paths that no backup has yet.
+
+use super::FullBackupError;
+use crate::leader::Leader;
+use bramble_core::backup::{BackupPlan, paths_to_survey, plan_backup};
+use bramble_core::command::{BackupChange, Command};
+use bramble_core::model::{AgentId, BackupOptions, DataItem, SkippedPath};
+use bramble_protocol::backup::PathStep;
+use bramble_protocol::message::StreamRequest;
+
+impl Leader {
+    /// # Errors
+    /// The options do not say how to copy some data, or this master has lost the leadership.
+    pub async fn plan_backup(
+        &self,
+        options: &BackupOptions,
+    ) -> Result<BackupPlan, FullBackupError> {
+        let (paths, known) =
+            self.store.read(|state| (paths_to_survey(state, options), state.skipped_paths.clone()));
+        let mut changes = Vec::new();
+        for (agent_id, directory) in paths {
+            // The copy reports a node that does not respond.
+            let Ok(skipped) = self.survey(&agent_id, &directory.path).await else { continue };
+            let item = DataItem::Path(directory);
+            if known.get(&item).copied() != skipped {
+                changes.push((item, skipped));
+            }
+        }
+        if !changes.is_empty() {
+            self.commit(Command::ChangeBackups(BackupChange::Surveyed(changes))).await?;
+        }
+        Ok(self.store.read(|state| plan_backup(state, options))?)
+    }
+
+    async fn survey(
+        &self,
+        agent_id: &AgentId,
+        path: &str,
+    ) -> Result<Option<SkippedPath>, FullBackupError> {
+        let request =
+            StreamRequest::RestorePath { path: path.into(), grants: None, step: PathStep::Survey };
+        Ok(self.open(agent_id, request).await?.read_response().await?)
+    }
+}

@@ -1,0 +1,59 @@
+//! Data in absolute host paths, with the default flags of backups and restores.
+
+use crate::netns::cluster::{Cluster, hosts};
+use crate::scenarios::compose_files::project;
+use crate::scenarios::full_backup::text;
+use crate::scenarios::local_paths::compose;
+use bramble_tests::{BusyboxImage, e2e, eventually, succeed};
+
+#[e2e(seconds = 40, slots = 2)]
+fn a_host_path_is_forecast_backed_up_and_awaited_like_a_volume() {
+    // The nodes' own directories are below `/tmp`, where nothing counts as data.
+    let disk = tempfile::tempdir_in("/var/tmp").unwrap();
+    let [data, socket] = ["data", "socket"].map(|name| disk.path().join(name));
+    let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+    let hosts = hosts(1, 2).into_iter().map(|host| host.arg("--allow-host-volumes"));
+    let mut cluster = Cluster::of(hosts.collect(), 1);
+    cluster.start_some(2);
+    let [old, new] = [1, 2].map(|host| cluster.lab.node(host).name.clone());
+    let master = cluster.lab.node(0);
+    master.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    let file = format!(
+        "services: {{db: {{image: app, stop_signal: KILL, volumes: ['{}:/d', '{}:/s'], \
+         deploy: {{placement: {{constraints: [node.hostname == {old}]}}}}}}}}",
+        data.display(),
+        socket.display()
+    );
+    let (directory, saved) =
+        (project(master, &[("compose.yaml", &file)]), master.root().join("saved"));
+    succeed(compose(master, &directory, &["up", "-d", "--wait"]));
+    master.shell("shop/db", "echo saved > /d/row");
+    let prediction = master.succeeds(&["node", "what-if", &old]);
+    assert!(prediction.contains("/data is lost"), "{prediction}");
+
+    let task = master.tasks("shop/db")[0]["id"].clone();
+    master.succeeds(&["backup", "create", "--all", text(&saved), "--unencrypted", "--pause"]);
+    assert_ne!(master.running("shop/db", 1)[0]["id"], task, "the backup has paused it");
+    let prediction = master.succeeds(&["node", "what-if", &old]);
+    assert!(
+        prediction.contains("/data has a backup") && !prediction.contains("socket"),
+        "{prediction}"
+    );
+    master.shell("shop/db", "rm /d/row");
+    master.succeeds(&["restore", "--project", "shop", "--yes", text(&saved)]);
+    assert_eq!(master.shell("shop/db", "cat /d/row"), "saved\n");
+
+    cluster.lab.power_off(1);
+    std::fs::remove_dir_all(&data).unwrap();
+    let token = cluster.token();
+    cluster.lab.node_mut(2).spawn_with(&["--token", &token]);
+    let master = cluster.lab.node(0);
+    master.until_connected(&new, true);
+    eventually("the loss", || {
+        (master.get(&format!("/v1/bramble/agents/{old}"))["reachable"] == false).then_some(())
+    });
+    let plan = master.fails(&["node", "replace", &old, &new]);
+    assert!(plan.contains("/data returns to its backup"), "{plan}");
+    master.succeeds(&["node", "replace", &old, &new, "--yes"]);
+    assert_eq!(master.shell("shop/db", "cat /d/row"), "saved\n");
+}
