@@ -3,8 +3,7 @@
 use crate::netns::cluster::{Cluster, hosts};
 use crate::scenarios::compose_files::project;
 use crate::scenarios::full_backup::text;
-use crate::scenarios::local_paths::compose;
-use bramble_tests::{BusyboxImage, e2e, eventually, succeed};
+use bramble_tests::{BusyboxImage, e2e, eventually};
 
 #[e2e(seconds = 40, slots = 2)]
 fn a_host_path_is_forecast_backed_up_and_awaited_like_a_volume() {
@@ -26,7 +25,14 @@ fn a_host_path_is_forecast_backed_up_and_awaited_like_a_volume() {
     );
     let (directory, saved) =
         (project(master, &[("compose.yaml", &file)]), master.root().join("saved"));
-    succeed(compose(master, &directory, &["up", "-d", "--wait"]));
+    master.succeeds(&[
+        "compose",
+        "-f",
+        text(&directory.join("compose.yaml")),
+        "up",
+        "-d",
+        "--wait",
+    ]);
     master.shell("shop/db", "echo saved > /d/row");
     let prediction = master.succeeds(&["node", "what-if", &old]);
     assert!(prediction.contains("/data is lost"), "{prediction}");

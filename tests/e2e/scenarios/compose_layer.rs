@@ -1,7 +1,8 @@
 //! The writable layer of a Compose service, which lasts until its container is recreated.
 
 use crate::scenarios::compose_files::project;
-use bramble_tests::{BusyboxImage, Node, e2e, eventually, succeed};
+use crate::scenarios::full_backup::text;
+use bramble_tests::{BusyboxImage, Node, e2e, eventually};
 
 const PROJECT: &str = "
 services:
@@ -9,18 +10,16 @@ services:
     image: app
     network_mode: host
     stop_grace_period: 0s
-    command: [sh, -c, 'echo started >> /starts; sync; until rm /crash; do sleep 0.1; done; exit 1']
+    command: [sh, -c, 'echo started >> /starts; sync; until test -e /crash && rm /crash; do sleep 0.1; done; exit 1']
 ";
 
 #[e2e(seconds = 30)]
 fn a_container_keeps_its_files_until_it_is_recreated() {
     let mut node = Node::builder().own_boot().start();
     node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
-    let directory = project(&node, &[("compose.yaml", PROJECT)]);
+    let file = project(&node, &[("compose.yaml", PROJECT)]).join("compose.yaml");
     let compose = |node: &Node, arguments: &[&str]| {
-        let mut command = node.command(&[&["compose"], arguments].concat());
-        command.current_dir(&directory);
-        succeed(command)
+        node.succeeds(&[&["compose", "-f", text(&file)], arguments].concat())
     };
     let wait_for_start = |node: &Node, number: usize| {
         eventually(&format!("start {number} in one layer"), || {
@@ -34,7 +33,7 @@ fn a_container_keeps_its_files_until_it_is_recreated() {
     compose(&node, &["stop"]);
     compose(&node, &["up", "-d"]);
     wait_for_start(&node, 3);
-    node.bramble(&["exec", "shop/web", "--", "touch", "/crash"]);
+    node.bramble(&["exec", "shop/web", "--", "sh", "-c", "touch /crash"]);
     wait_for_start(&node, 4);
 
     node.shell("shop/web", "echo synced | dd of=/note conv=fsync");

@@ -215,14 +215,12 @@ fn writers(state: &State, HostDirectory { node, path }: &HostDirectory) -> BTree
     let apps = state.apps.values().map(|record| &record.app);
     let writes = |app: &App| {
         if state.supports(Gate::KnownData) {
-            app.written_paths().any(overlaps)
+            app.is_confined_to(node) && app.written_paths().any(overlaps)
         } else {
-            app.written_bound_paths().any(overlaps)
+            app.pinned_node() == Some(node) && app.written_bound_paths().any(overlaps)
         }
     };
-    apps.filter(|app| app.pinned_node() == Some(node) && writes(app))
-        .map(|app| app.id.clone())
-        .collect()
+    apps.filter(|app| writes(app)).map(|app| app.id.clone()).collect()
 }
 
 struct Planner<'a> {
@@ -421,7 +419,7 @@ fn outside_data(state: &State, app: &App, options: &BackupOptions) -> Vec<String
     let paths = if app.is_pod() {
         Vec::from_iter(app.host_paths())
     } else if state.supports(Gate::KnownData)
-        && app.pinned_node().is_some()
+        && app.confined_node().is_some()
         && state.apps.contains_key(&app.id)
     {
         Vec::new()

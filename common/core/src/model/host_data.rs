@@ -58,9 +58,9 @@ impl State {
             return directories;
         }
         for app in self.apps.values().map(|record| &*record.app) {
-            let Some(node) = app.pinned_node() else { continue };
+            let Some(node) = app.confined_node() else { continue };
             for path in app.host_data_paths() {
-                let directory = HostDirectory { node: node.into(), path: path.into() };
+                let directory = HostDirectory { node: node.clone(), path: path.into() };
                 directories.entry(directory).or_insert(app);
             }
         }

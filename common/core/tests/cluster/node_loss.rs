@@ -115,6 +115,40 @@ fn an_instance_waits_for_its_lost_volume_if_it_was_used_or_saved() {
 }
 
 #[test]
+fn writable_host_paths_are_items_unless_they_hold_no_data() {
+    let mut db = resident("/db", 0, 8);
+    let value = Some("a".into());
+    db.constraints = vec![Constraint { field: "hostname".into(), operator: Operator::Like, value }];
+    db.labels.insert("BRAMBLE_STATELESS_PATHS".into(), "/srv/cache".into());
+    let mount = |path: &str, mode| Volume::Host {
+        container_path: path.into(),
+        host_path: path.into(),
+        mode,
+    };
+    let written = ["/", "/run/x", "/srv/cache/x", "/srv/data/", "/srv", "/srv/socket"];
+    let mounts = written.map(|path| mount(path, VolumeMode::ReadWrite)).into_iter();
+    db.container.as_mut().unwrap().volumes =
+        mounts.chain([mount("/media", VolumeMode::ReadOnly)]).collect();
+    let mut cluster = deployed(&["a"], [db]);
+    let item = |path: &str| DataItem::from(format!("a:{path}"));
+    cluster.must(Command::ChangeBackups(BackupChange::Surveyed(vec![
+        (item("/srv"), Some(SkippedPath::Large)),
+        (item("/srv/socket"), Some(SkippedPath::NotData)),
+    ])));
+    assert_eq!(cluster.state.all_data_items(), ["/srv", "/srv/data"].map(item).into());
+
+    let mut options =
+        BackupOptions { plain_volumes: Some(PlainVolumeCopy::Pause), ..<_>::default() };
+    let copied = |options: &BackupOptions| {
+        let sets = plan_backup(&cluster.state, options).unwrap().sets;
+        Vec::from_iter(sets.into_iter().flat_map(|set| set.items).map(|it| (it.item, it.method)))
+    };
+    assert_eq!(copied(&options), [(item("/srv/data"), CopyMethod::Paused)]);
+    options.host_directories.extend(item("/srv").path().cloned());
+    assert_eq!(copied(&options).len(), 2);
+}
+
+#[test]
 fn a_label_chooses_the_pause_of_its_app() {
     let mut db = resident("/db", 1, 8);
     db.labels.extend([
