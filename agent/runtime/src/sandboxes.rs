@@ -83,7 +83,7 @@ impl Sandboxes {
         let work_dir = work_root.join(work_root::WORK_DIR);
         create(&sandboxes, MODE_PRIVATE)?;
         create(&work_dir, MODE_PRIVATE)?;
-        let layers = Layers::open(&work_dir)?;
+        let layers = Layers::new(&work_dir);
         Ok(Self {
             sandboxes,
             work: work_dir,

@@ -143,11 +143,13 @@ fn the_port_of_a_running_app_cannot_be_published_again() {
     succeed(compose(&node, &node.root().join("shop"), &["stop"]));
     node.succeeds(&run);
 
-    // The Marathon API accepts the conflict, because a load balancer listens on other apps' service ports.
     let app = r#"{"id":"third","cmd":"sleep 1000","cpus":0.1,"mem":16,"ports":[8001]}"#;
     node.api("POST", "/v2/apps", Some(app)).expect(201);
     let app = r#"{"id":"fourth","cmd":"sleep 1000","cpus":0.1,"mem":16,"container":{"docker":{"image":"app",
         "network":"BRIDGE","portMappings":[{"containerPort":80,"hostPort":8001}]}}}"#;
+    node.api("POST", "/v2/apps", Some(app)).expect(422);
+    // A load balancer listens on other apps' service ports.
+    let app = r#"{"id":"fourth","cmd":"sleep 1000","cpus":0.1,"mem":16,"ports":[8001],"requirePorts":true}"#;
     node.api("POST", "/v2/apps", Some(app)).expect(201);
     node.doctor_reports("/fourth gets the connections for /third");
 }

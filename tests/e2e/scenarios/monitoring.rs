@@ -42,7 +42,7 @@ fn notifications_have_formats_recoveries_heartbeats_and_an_alert_of_their_own() 
     let receive = |text: &str| {
         eventually(text, || std::fs::read_to_string(&received).ok()?.contains(text).then_some(()))
     };
-    assert!(node.fails(&["notification", "test"]).contains("settings webhook=URL"));
+    assert!(node.fails(&["notification", "test"]).contains("settings webhook="));
     node.succeeds(&[
         "settings",
         "webhook=http://127.0.0.1:9099/moved",

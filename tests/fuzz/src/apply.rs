@@ -210,6 +210,7 @@ fn group_change(choices: &mut Choices<'_>) -> GroupChange {
 
 fn placed(state: &State, choices: &mut Choices<'_>) -> InstancePlacement {
     InstancePlacement {
+        retains_layer: false,
         instance_id: instance(state, choices),
         agent_id: agent_id(choices),
         ports: choices.some(3, |choices| 31_000 + u16::from(choices.byte() % 8)),

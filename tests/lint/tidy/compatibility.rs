@@ -24,7 +24,9 @@ fn the_reader_of_stored_logs_gains_no_checks() {
 fn gates_decide_only_what_the_leader_sends() {
     // The leader calls these, but `apply` does not.
     let for_leader = [
+        "common/core/src/backup/contents.rs",
         "common/core/src/command/app.rs",
+        "common/core/src/model/host_data.rs",
         "common/core/src/model/volumes/exchange.rs",
         "common/core/src/services/exposure.rs",
     ];

@@ -353,7 +353,12 @@ impl World {
             Fault::RemoveMaster(node_index) => {
                 self.stop(node_index);
                 let (node_id, join_secret_sha256) = (node_id(node_index), String::new());
-                self.propose(Command::RemoveNode { node_id, join_secret_sha256, sealed: None });
+                self.propose(Command::RemoveNode {
+                    node_id,
+                    join_secret_sha256,
+                    sealed: None,
+                    awaits_volumes: true,
+                });
             }
         }
         self.net.note(&[7], || format!("{fault:?}"));

@@ -20,10 +20,8 @@ pub struct Layers {
 }
 
 impl Layers {
-    pub(super) fn open(work_dir: &Path) -> Result<Self, SandboxError> {
-        let root = work_dir.join("layers");
-        create(&root, MODE_PRIVATE)?;
-        Ok(Self { root, retained: Arc::default() })
+    pub(super) fn new(work_dir: &Path) -> Self {
+        Self { root: work_dir.join("layers"), retained: Arc::default() }
     }
 
     /// Returns the directory for a container's files. It starts empty if the image has changed,
@@ -55,6 +53,9 @@ impl Layers {
     /// # Errors
     /// An I/O error occurs.
     pub fn sweep(&self, mounted: impl FnOnce() -> BTreeSet<PathBuf>) -> Result<(), SandboxError> {
+        if !self.root.exists() {
+            return Ok(());
+        }
         let mounted = LazyCell::new(mounted);
         let entries = std::fs::read_dir(&self.root)
             .map_err(|source| SandboxError::List { path: self.root.clone(), source })?;
@@ -77,7 +78,7 @@ mod tests {
     #[test]
     fn files_last_until_the_image_changes() {
         let work = tempfile::tempdir().unwrap();
-        let layers = Layers::open(work.path()).unwrap();
+        let layers = Layers::new(work.path());
         let prepare = |image: &str| layers.prepare(&TaskId::new("web.1"), &[image.into()]).unwrap();
         std::fs::write(prepare("/images/a").join("note"), "").unwrap();
         assert!(prepare("/moved/a").join("note").exists());
@@ -88,7 +89,7 @@ mod tests {
     #[test]
     fn a_layer_is_removed_once_the_leader_has_dropped_it_and_it_is_unmounted() {
         let work = tempfile::tempdir().unwrap();
-        let layers = Layers::open(work.path()).unwrap();
+        let layers = Layers::new(work.path());
         let directories =
             ["kept", "mounted", "gone"].map(|id| layers.prepare(&TaskId::new(id), &[]).unwrap());
         let mounted = BTreeSet::from([directories[1].join("upper")]);

@@ -41,10 +41,13 @@ pub enum BackupChange {
         directory: Option<String>,
         options: BackupOptions,
         items: Vec<(DataItem, Vec<crate::model::PathGrant>)>,
+        /// All host paths that hold data, whether or not this backup has them.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        host_items: Vec<crate::model::HostItem>,
     },
     Verified(Verification),
-    /// Records what the nodes have found at host paths that no backup has.
-    Surveyed(Vec<(DataItem, Option<crate::model::SkippedPath>)>),
+    /// Replaces [`crate::model::State::skipped_paths`].
+    Surveyed(std::collections::BTreeMap<DataItem, crate::model::SkippedPath>),
     /// Stops the tasks that mount a path, until it is released.
     Hold(crate::model::HostDirectory),
     /// Lets tasks use an item with the data that it has now.
@@ -57,6 +60,9 @@ pub enum BackupChange {
         /// The volumes that have failed over to a replica that is older than their backup. They wait for a restore.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         outdated: Vec<VolumeId>,
+        /// The host paths of the lost node that hold data.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        host_items: Vec<crate::model::HostItem>,
     },
 }
 

@@ -242,6 +242,9 @@ pub enum Command {
         node_id: NodeId,
         join_secret_sha256: String,
         sealed: Option<SealedToken>,
+        /// Apps wait for every used volume that leaves with the node, not only for those with a backup.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        awaits_volumes: bool,
     },
     /// Replace the CA, the data key and the join secret. Rejected if a secret has changed since the
     /// secrets were re-encrypted.
@@ -543,4 +546,7 @@ pub struct InstancePlacement {
     /// The device for each request of the app, in the same order.
     #[serde(default)]
     pub devices: Vec<HeldDevice>,
+    /// The task's writable layer outlasts it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub retains_layer: bool,
 }

@@ -146,8 +146,8 @@ impl State {
             .collect()
     }
 
-    /// Returns the items that the user has not deleted, whether or not a backup with these options can copy them.
-    pub fn data_items(&self, options: &BackupOptions) -> BTreeSet<DataItem> {
+    /// Like [`State::data_items`], without the host paths that the options do not name.
+    pub(crate) fn named_items(&self, options: &BackupOptions) -> BTreeSet<DataItem> {
         let is_down = |id: &GroupId| {
             let mut services =
                 self.projects.get(id).into_iter().flat_map(|record| record.spec.services.keys());
@@ -164,14 +164,12 @@ impl State {
                 paths.insert(bound);
             }
         }
-        // Each is an item of its own, because a directory above it may be too large to copy.
-        paths.extend(self.host_data_directories());
         let volumes = self.volumes.values().map(|volume| DataItem::Volume(volume.name.clone()));
         volumes.chain(paths.into_iter().map(DataItem::Path)).collect()
     }
 
-    /// Returns the items of any backup so far, and those that the next one would have.
-    pub fn all_data_items(&self) -> BTreeSet<DataItem> {
+    /// Like [`State::all_data_items`], without the host paths that have no record.
+    pub(crate) fn recorded_items(&self) -> BTreeSet<DataItem> {
         let mut options = self
             .backups
             .as_ref()
@@ -180,7 +178,7 @@ impl State {
         options
             .host_directories
             .extend(self.backup_items.keys().filter_map(DataItem::path).cloned());
-        self.data_items(&options)
+        self.named_items(&options)
     }
 
     /// Returns an item's record, completed from that of its volume.
@@ -271,8 +269,8 @@ impl State {
         users.map(|instance| instance.id.clone()).collect()
     }
 
-    /// Returns the top-level group to which an item belongs.
-    pub fn project_of_item(&self, item: &DataItem) -> Option<GroupId> {
+    /// Like [`State::project_of_item`], but knows a host path only by its record.
+    pub(crate) fn recorded_project(&self, item: &DataItem) -> Option<GroupId> {
         let path = match item {
             DataItem::Volume(name) => self.volume_named(name)?.1.scope.clone(),
             DataItem::Path(directory) => {
@@ -280,16 +278,15 @@ impl State {
                     app.pinned_node() == Some(&directory.node)
                         && app.bound_paths().any(|path| path == directory.path)
                 });
-                let user = binder
-                    .map(|app| &**app)
-                    .or_else(|| self.written_host_directories().remove(directory));
-                let Some(app) = user else { return self.backup_items.get(item)?.project.clone() };
+                let Some(app) = binder else { return self.backup_items.get(item)?.project.clone() };
                 app.id.to_string()
             }
         };
-        path.split('/')
-            .nth(1)
-            .filter(|name| !name.is_empty())
-            .map(|name| GroupId::new(format!("/{name}")))
+        top_level_group(&path)
     }
+}
+
+pub(super) fn top_level_group(path: &str) -> Option<GroupId> {
+    let name = path.split('/').nth(1).filter(|name| !name.is_empty())?;
+    Some(GroupId::new(format!("/{name}")))
 }

@@ -1,9 +1,15 @@
 //! Decides which host paths hold data, and are therefore [items](super::DataItem).
+//!
+//! The leader derives them from the apps. The state machine learns of them from its commands.
 
-use super::{App, DataItem, HostDirectory, State, Volume, VolumeMode, is_time_zone_path};
+use super::backup_item::top_level_group;
+use super::{
+    App, BackupOptions, DataItem, GroupId, HostDirectory, State, Volume, VolumeMode,
+    is_time_zone_path,
+};
 use crate::level::Gate;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// A backup copies a larger host path only once the user has named it.
@@ -19,6 +25,13 @@ pub enum SkippedPath {
     Missing,
     /// It has more than [`UNDECIDED_PATH_BYTES_MAX`].
     Large,
+}
+
+/// A host path that holds data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostItem {
+    pub item: DataItem,
+    pub project: Option<GroupId>,
 }
 
 fn is_system_path(path: &str) -> bool {
@@ -71,6 +84,37 @@ impl State {
     pub fn host_data_directories(&self) -> impl Iterator<Item = HostDirectory> {
         let directories = self.written_host_directories().into_keys();
         directories.filter(|directory| self.skipped_path(directory) != Some(SkippedPath::NotData))
+    }
+
+    /// Returns the items that the user has not deleted, whether or not a backup with these options can copy them.
+    /// Each host path is an item of its own, because a directory above it may be too large to copy.
+    pub fn data_items(&self, options: &BackupOptions) -> BTreeSet<DataItem> {
+        let host_paths = self.host_data_directories().map(DataItem::Path);
+        self.named_items(options).into_iter().chain(host_paths).collect()
+    }
+
+    /// Returns the items of any backup so far, and those that the next one would have.
+    pub fn all_data_items(&self) -> BTreeSet<DataItem> {
+        let host_paths = self.host_data_directories().map(DataItem::Path);
+        self.recorded_items().into_iter().chain(host_paths).collect()
+    }
+
+    /// Returns the top-level group to which an item belongs.
+    pub fn project_of_item(&self, item: &DataItem) -> Option<GroupId> {
+        self.recorded_project(item).or_else(|| {
+            let directory = item.path()?;
+            top_level_group(self.written_host_directories().get(directory)?.id.as_str())
+        })
+    }
+
+    /// Returns the [`State::host_data_directories`] with their projects, for a command.
+    pub fn host_items(&self) -> Vec<HostItem> {
+        let apps = self.written_host_directories();
+        let item = |directory: HostDirectory| HostItem {
+            project: apps.get(&directory).and_then(|app| top_level_group(app.id.as_str())),
+            item: DataItem::Path(directory),
+        };
+        self.host_data_directories().map(item).collect()
     }
 
     pub fn skipped_path(&self, directory: &HostDirectory) -> Option<SkippedPath> {

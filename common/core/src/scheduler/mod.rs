@@ -152,6 +152,7 @@ pub fn place_batch(
                     tally.add(&chosen.offer.hostname, &chosen.offer.attributes);
                 }
                 placement.decisions.push(InstancePlacement {
+                    retains_layer: demand.app.policy().has_docker_lifecycle(),
                     instance_id: demand.instance_id.clone(),
                     agent_id: chosen.offer.agent_id.clone(),
                     ports: chosen.take_ports(demand.app),

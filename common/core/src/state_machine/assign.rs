@@ -33,7 +33,7 @@ pub(super) fn assign(state: &mut State, assignments: &[InstancePlacement]) -> Ve
                 used.ports.extend(task.ports.iter().copied());
                 used.devices.extend(task.devices.iter().cloned());
                 let task_id = task.id.clone();
-                let layer = layers::for_task(state, &placed.instance_id, &task);
+                let layer = layers::for_task(state, placed, &task);
                 if let Some(instance) = state.instances.get_mut(&placed.instance_id) {
                     (instance.task, instance.address) = (Some(task), address);
                     instance.reservation = reservation;

@@ -4,12 +4,11 @@ use super::{instances, lost_node, networks};
 use crate::command::{BackupChange, Rejection, RestoredRecord};
 use crate::event::Event;
 use crate::model::{
-    BackupFailure, BackupOptions, BackupSchedule, BackupSettings, DataItem, ItemRecord, PathGrant,
-    RestoreRecord, SkippedPath, State, Time,
+    BackupFailure, BackupOptions, BackupSchedule, BackupSettings, DataItem, HostItem, ItemRecord,
+    PathGrant, RestoreRecord, State, Time,
 };
 use crate::replay;
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub(super) fn change(state: &mut State, change: &BackupChange) -> Result<Vec<Event>, Rejection> {
@@ -35,13 +34,13 @@ pub(super) fn change(state: &mut State, change: &BackupChange) -> Result<Vec<Eve
             return Ok(vec![Event::BackupFinished { error: error.clone() }]);
         }
         BackupChange::Restore { restore, records } => add_records(state, restore, records)?,
-        BackupChange::Saved { started_at, directory, options, items } => {
-            record_saved(state, (*started_at, directory.as_ref()), options, items)
+        BackupChange::Saved { started_at, directory, options, items, host_items } => {
+            record_saved(state, (*started_at, directory.as_ref()), options, items, host_items)
         }
         BackupChange::Verified(result) => {
             state.backups.as_mut().ok_or(Rejection::NoBackupSchedule)?.verification = result.clone()
         }
-        BackupChange::Surveyed(paths) => record_survey(state, paths),
+        BackupChange::Surveyed(paths) => state.skipped_paths.clone_from(paths),
         BackupChange::Hold(directory) => {
             // A snapshot stores the key as text, which cannot represent a relative path.
             let item = DataItem::from(DataItem::Path(directory.clone()).to_string());
@@ -50,7 +49,8 @@ pub(super) fn change(state: &mut State, change: &BackupChange) -> Result<Vec<Eve
             return Ok(instances::decommission(state, &state.instances_mounting(directory)));
         }
         BackupChange::Release(item) => release(state, item),
-        BackupChange::ReplaceNode { old, old_id, new, outdated } => {
+        BackupChange::ReplaceNode { old, old_id, new, outdated, host_items } => {
+            add_host_records(state, host_items.iter());
             return lost_node::replace(state, (old, old_id.as_ref()), new, outdated);
         }
     }
@@ -62,14 +62,18 @@ fn record_saved(
     (at, directory): (Time, Option<&String>),
     options: &BackupOptions,
     items: &[(DataItem, Vec<PathGrant>)],
+    host_items: &[HostItem],
 ) {
-    let existing = state.data_items(options);
+    let mut existing = state.named_items(options);
+    existing.extend(host_items.iter().map(|host| host.item.clone()));
+    let is_saved = |host: &&HostItem| items.iter().any(|(item, _)| *item == host.item);
+    add_host_records(state, host_items.iter().filter(is_saved));
     let set = |record: &mut ItemRecord, at: Option<Time>| match directory {
         Some(directory) => record.directory = at.map(|at| (at, directory.clone())),
         None => record.scheduled = at,
     };
     for (item, grants) in items {
-        let project = item.path().and_then(|_| state.project_of_item(item));
+        let project = item.path().and_then(|_| state.recorded_project(item));
         let record = state.backup_items.entry(item.clone()).or_default();
         (record.project, record.grants) = (project, grants.clone());
         set(record, Some(at));
@@ -89,15 +93,10 @@ fn record_saved(
     });
 }
 
-fn record_survey(state: &mut State, paths: &[(DataItem, Option<SkippedPath>)]) {
-    for (item, skipped) in paths {
-        match skipped {
-            Some(skipped) => state.skipped_paths.insert(item.clone(), *skipped),
-            None => state.skipped_paths.remove(item),
-        };
+fn add_host_records<'a>(state: &mut State, items: impl Iterator<Item = &'a HostItem>) {
+    for HostItem { item, project } in items {
+        state.backup_items.entry(item.clone()).or_default().project.clone_from(project);
     }
-    let mounted = BTreeSet::from_iter(state.written_host_directories().into_keys());
-    state.skipped_paths.retain(|item, _| item.path().is_some_and(|path| mounted.contains(path)));
 }
 
 fn release(state: &mut State, item: &DataItem) {

@@ -207,7 +207,13 @@ fn add_instance(
     let mut instance = Instance::waiting(instance_id.clone(), id.path(), state.now, state.now);
     instance.owner = Owner::Framework(Arc::new(run));
     state.instances.insert(instance_id.clone(), instance);
-    InstancePlacement { instance_id, agent_id: agent_id.clone(), ports, devices: Vec::new() }
+    InstancePlacement {
+        retains_layer: false,
+        instance_id,
+        agent_id: agent_id.clone(),
+        ports,
+        devices: Vec::new(),
+    }
 }
 
 /// Removes an instance whose placement was refused, because no other agent may run it.

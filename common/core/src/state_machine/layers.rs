@@ -1,16 +1,17 @@
 //! Decides whether an instance's next task continues with the writable layer of its last one.
 
-use crate::level::Gate;
-use crate::model::{AppId, Instance, InstanceId, State, Task, Time, WritableLayer};
+use crate::command::InstancePlacement;
+use crate::model::{AppId, GroupId, Instance, State, Task, Time, WritableLayer};
 
 /// Returns the layer of an instance's new task, or `None` if its files end with it.
-pub(super) fn for_task(state: &State, id: &InstanceId, task: &Task) -> Option<WritableLayer> {
-    let instance = state.instances.get(id)?;
+pub(super) fn for_task(
+    state: &State,
+    placed: &InstancePlacement,
+    task: &Task,
+) -> Option<WritableLayer> {
+    let instance = state.instances.get(&placed.instance_id)?;
     let app = state.app_to_place(instance)?;
-    let keeps_files = state.supports(Gate::RetainedLayers)
-        && instance.owner.is_app()
-        && !app.is_pod()
-        && app.policy().has_docker_lifecycle();
+    let keeps_files = placed.retains_layer && instance.owner.is_app() && !app.is_pod();
     keeps_files.then(|| match instance.retained_layer() {
         Some(layer) if layer.agent_id == task.agent_id => layer.clone(),
         _ => WritableLayer {
@@ -29,6 +30,19 @@ pub(super) fn follow_version(state: &State, instance: &mut Instance, version: Ti
         .zip(definition(instance.version))
         .is_some_and(|(next, last)| next.keeps_tasks_of(last, state.level));
     layer.is_discarded |= !is_same;
+}
+
+/// Lets a project's services move to its new home node, although they have files elsewhere.
+pub(super) fn follow_home(state: &mut State, project: &GroupId, home: &str) {
+    let is_away = |instance: &Instance| {
+        instance.retained_layer().is_some_and(|layer| state.agent_name(&layer.agent_id) != home)
+    };
+    let moving = state
+        .services_of(project)
+        .filter(|app| app.confined_node().is_none() && state.instances_of(&app.id).any(is_away));
+    for app_id in Vec::from_iter(moving.map(|app| app.id.clone())) {
+        discard(state, &app_id);
+    }
 }
 
 /// Recreates an app's containers at their next start.

@@ -33,7 +33,7 @@ impl Awaited {
 
 /// Marks the paths of the node named `node`, which would otherwise be empty on the next node with that name.
 pub(super) fn await_paths(state: &mut State, node: &str, awaited: Awaited) {
-    for item in state.all_data_items() {
+    for item in state.recorded_items() {
         if item.path().is_some_and(|path| path.node == node) && awaited.includes(state, &item) {
             await_path(state, item, node);
         }
@@ -69,7 +69,7 @@ pub(super) fn remove_namesake(state: &mut State, leaving: &AgentId) {
 }
 
 fn await_path(state: &mut State, item: DataItem, node: &str) {
-    let project = state.project_of_item(&item);
+    let project = state.recorded_project(&item);
     let record = state.backup_items.entry(item).or_default();
     (record.awaits_restore, record.project) = (true, project);
     record.intact_on = None;
@@ -156,7 +156,7 @@ pub(super) fn replace(
         await_paths(state, old, Awaited::All);
         rename(state, old, &new);
     } else if let Some(old_id) = old_id {
-        for item in state.all_data_items() {
+        for item in state.recorded_items() {
             if item.path().is_some_and(|path| state.has_path(old_id, path)) {
                 await_path(state, item, old);
             }

@@ -116,8 +116,14 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::RotateToken { join_secret_sha256, sealed } => {
             membership::rotate_token(state, join_secret_sha256, sealed.as_ref())
         }
-        Command::RemoveNode { node_id, join_secret_sha256, sealed } => {
-            removal::remove_node(state, node_id, join_secret_sha256, sealed.as_ref())
+        Command::RemoveNode { node_id, join_secret_sha256, sealed, awaits_volumes } => {
+            removal::remove_node(
+                state,
+                node_id,
+                join_secret_sha256,
+                sealed.as_ref(),
+                *awaits_volumes,
+            )
         }
         Command::ReplaceKeys { keys } => rotation::replace_keys(state, keys),
         Command::ChangeGrants { group, add, remove } => {

@@ -1,6 +1,7 @@
 //! Keeps the records of Compose projects, and checks a project's plan again when it is committed.
 
 use super::draft::Draft;
+use super::layers;
 use super::secrets;
 use crate::command::{ProjectChange, ProjectCommit, ProjectRejection, Rejection};
 use crate::model::{
@@ -133,7 +134,7 @@ pub(super) fn follow(
     if let Some((id, commit)) = deployment {
         let is_new = !state.projects.contains_key(id);
         record(state, id, commit);
-        commit.recreated.iter().for_each(|service| super::layers::discard(state, service));
+        commit.recreated.iter().for_each(|service| layers::discard(state, service));
         // The project may have been rolled back before it had a record.
         if is_new {
             update_holds(state, id, &Images::new());
@@ -314,6 +315,7 @@ pub(super) fn change(
             let spec = &mut record_mut(state, id).spec;
             spec.home = Some(home.clone());
             spec.services.values_mut().filter(|_| *unpin).for_each(|service| service.pin = None);
+            layers::follow_home(state, id, home);
         }
     }
     Ok(())

@@ -5,7 +5,6 @@ use super::membership::rotate_token;
 use super::{instances, networks, retention, rotation, volume_owners};
 use crate::command::Rejection;
 use crate::event::Event;
-use crate::level::Gate;
 use crate::model::{
     Instance, InstanceId, NodeId, NodeRole, NodeTombstone, REMOVED_MAX, Reservation, SealedToken,
     State,
@@ -17,6 +16,7 @@ pub(super) fn remove_node(
     node_id: &NodeId,
     digest: &str,
     sealed: Option<&SealedToken>,
+    awaits_volumes: bool,
 ) -> Result<Vec<Event>, Rejection> {
     let agent_id = node_id.agent();
     let node = state.nodes.get(node_id);
@@ -56,7 +56,7 @@ pub(super) fn remove_node(
         lost_node::await_paths(state, &agent_name, Awaited::BackedUp);
     }
     lost_node::remove_namesake(state, &agent_id);
-    let awaited = if state.supports(Gate::KnownData) { Awaited::Used } else { Awaited::BackedUp };
+    let awaited = if awaits_volumes { Awaited::Used } else { Awaited::BackedUp };
     events.extend(lost_node::await_volumes(state, &agent_id, awaited));
     events.extend(volume_owners::leave_node(state, &agent_id));
     let is_on_node = |i: &&Instance| {

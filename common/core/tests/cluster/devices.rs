@@ -94,7 +94,13 @@ fn exclusive_devices_have_one_task_and_shared_devices_many() {
     let allocated = |key: &str| HeldDevice { key: key.into(), shared: false };
     for devices in [vec![allocated("stick")], vec![], vec![allocated("a"), allocated("b")]] {
         let (instance_id, agent_id) = (id.clone(), AgentId::new("n1"));
-        let placed = InstancePlacement { instance_id, agent_id, ports: vec![], devices };
+        let placed = InstancePlacement {
+            retains_layer: false,
+            instance_id,
+            agent_id,
+            ports: vec![],
+            devices,
+        };
         let events = cluster.must(Command::Assign { assignments: vec![placed] });
         let reason = RefusedAssignment::DeviceTaken;
         assert!(matches!(&events[0], Event::AssignmentRefused { reason: r, .. } if *r == reason));

@@ -67,6 +67,7 @@ fn a_drained_agent_rejects_tasks_with_a_reason() {
     // The scheduler may have chosen the agent before it was drained.
     let instance_id = cluster.instances("/a")[0].id.clone();
     let placed = InstancePlacement {
+        retains_layer: false,
         instance_id: instance_id.clone(),
         agent_id: id.clone(),
         ports: vec![31_000],

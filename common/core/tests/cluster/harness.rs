@@ -208,7 +208,12 @@ impl TestCluster {
             rotation_due: false,
         });
         let (node_id, join_secret_sha256) = (NodeId::new(name), "next".into());
-        self.must(Command::RemoveNode { node_id, join_secret_sha256, sealed: None });
+        self.must(Command::RemoveNode {
+            node_id,
+            join_secret_sha256,
+            sealed: None,
+            awaits_volumes: true,
+        });
     }
 
     pub fn apply(&mut self, command: Command) -> Result<Vec<Event>, Rejection> {

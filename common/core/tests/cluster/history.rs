@@ -224,6 +224,7 @@ fn commands(cluster: &mut TestCluster, step: &Step) -> Vec<Command> {
         }
         Step::Assign(placed) => {
             let placed = placed.iter().map(|(n, agent, ports)| InstancePlacement {
+                retains_layer: false,
                 instance_id: instance(*n),
                 agent_id: AgentId::new(AGENTS[*agent]),
                 ports: ports.clone(),

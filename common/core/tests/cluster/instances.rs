@@ -89,6 +89,7 @@ fn an_assignment_is_checked_again() {
     let ids: Vec<InstanceId> = cluster.instances("/a").iter().map(|i| i.id.clone()).collect();
     let mut assign = |nth: usize, agent: &str, ports: &[u16]| {
         let placed = InstancePlacement {
+            retains_layer: false,
             instance_id: ids[nth].clone(),
             agent_id: AgentId::new(agent),
             ports: ports.to_vec(),
@@ -113,6 +114,7 @@ fn an_assignment_is_checked_again() {
         (&ids[2], RefusedAssignment::AgentUnreachable),
     ] {
         let placed = InstancePlacement {
+            retains_layer: false,
             instance_id: id.clone(),
             agent_id: AgentId::new("n1"),
             ports: vec![31_002],
@@ -132,6 +134,7 @@ fn one_command_cannot_assign_the_same_resources_twice() {
         .instances("/a")
         .iter()
         .map(|i| InstancePlacement {
+            retains_layer: false,
             instance_id: i.id.clone(),
             agent_id: AgentId::new("n1"),
             ports: vec![],
@@ -201,6 +204,7 @@ fn exits_delay_the_next_launch_but_kills_do_not() {
         assert_eq!(cluster.state.demands(now.plus_ms(1000)).len(), 1);
         assert_eq!(cluster.state.next_wake(now.plus_ms(1000)), None);
         let placed = InstancePlacement {
+            retains_layer: false,
             instance_id: id.clone(),
             agent_id: AgentId::new("n1"),
             ports: vec![],

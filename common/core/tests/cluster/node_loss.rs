@@ -85,6 +85,7 @@ fn record_backup(cluster: &mut TestCluster, is_saved: bool) -> DataItem {
     let item = cluster.state.all_data_items().pop_first().expect("the app has a volume");
     let items = Vec::from_iter(is_saved.then(|| (item.clone(), Vec::new())));
     cluster.must(Command::ChangeBackups(BackupChange::Saved {
+        host_items: Vec::new(),
         started_at: Time(1),
         directory: None,
         options: <_>::default(),
@@ -131,10 +132,9 @@ fn writable_host_paths_are_items_unless_they_hold_no_data() {
         mounts.chain([mount("/media", VolumeMode::ReadOnly)]).collect();
     let mut cluster = deployed(&["a"], [db]);
     let item = |path: &str| DataItem::from(format!("a:{path}"));
-    cluster.must(Command::ChangeBackups(BackupChange::Surveyed(vec![
-        (item("/srv"), Some(SkippedPath::Large)),
-        (item("/srv/socket"), Some(SkippedPath::NotData)),
-    ])));
+    cluster.must(Command::ChangeBackups(BackupChange::Surveyed(
+        [(item("/srv"), SkippedPath::Large), (item("/srv/socket"), SkippedPath::NotData)].into(),
+    )));
     assert_eq!(cluster.state.all_data_items(), ["/srv", "/srv/data"].map(item).into());
 
     let mut options =
@@ -187,6 +187,7 @@ fn cut_off(cluster: &mut TestCluster, node: &str) {
 fn replace(cluster: &mut TestCluster, old: &str, new: &str) {
     let (old_id, new) = (Some(AgentId::new(old)), AgentId::new(new));
     cluster.must(Command::ChangeBackups(BackupChange::ReplaceNode {
+        host_items: cluster.state.host_items(),
         old: old.into(),
         old_id,
         new,

@@ -269,6 +269,7 @@ fn an_instance_waits_for_its_agent_and_for_no_other() {
     let no_reservation = vec![Reason::NoCorrespondingReservationFound { host: "n1".into() }];
     assert_eq!(reasons, [("n2", &no_reservation)]);
     let placed = InstancePlacement {
+        retains_layer: false,
         instance_id: id.clone(),
         agent_id: AgentId::new("n2"),
         ports: vec![],

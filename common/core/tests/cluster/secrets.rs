@@ -61,6 +61,7 @@ fn instances_wait_for_missing_secrets() {
     assert_eq!(prediction.blockers[0].1, missing(&["tls/key"]));
     let waiting = cluster.instances("/web")[0].id.clone();
     let placed = InstancePlacement {
+        retains_layer: false,
         instance_id: waiting,
         agent_id: AgentId::new("n1"),
         ports: vec![31_000],

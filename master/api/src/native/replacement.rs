@@ -133,7 +133,15 @@ pub(crate) async fn replace_node(
         outdated = api.store.read(|state| outdated_volumes(state, id, &view));
         volumes::take_from(call, id.as_str(), true).await?;
     }
-    let replace = BackupChange::ReplaceNode { old, old_id: old_id.clone(), new: new.id, outdated };
+    let mut host_items = api.store.read(State::host_items);
+    host_items.retain(|host| host.item.path().is_some_and(|path| path.node == old));
+    let replace = BackupChange::ReplaceNode {
+        old,
+        old_id: old_id.clone(),
+        new: new.id,
+        outdated,
+        host_items,
+    };
     change::commit(call, Command::ChangeBackups(replace)).await?;
     if let Some(id) = &old_id {
         members::remove_node(call, id.as_str(), true).await?;

@@ -59,6 +59,7 @@ async fn place(node: &Node) -> Vec<InstanceId> {
         state.instances.values().filter(|i| i.is_waiting()).map(|i| i.id.clone()).collect()
     });
     let placed = |id: &InstanceId| InstancePlacement {
+        retains_layer: false,
         instance_id: id.clone(),
         agent_id: AgentId::new(AGENT),
         ports: vec![31_000],

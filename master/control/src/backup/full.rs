@@ -316,7 +316,8 @@ pub async fn record_saved(
 ) -> Result<(), FullBackupError> {
     let items =
         items.iter().filter_map(|item| Some((item.data_item()?, item.grants.clone()))).collect();
-    let saved = BackupChange::Saved { started_at, directory, options, items };
+    let host_items = leader.store.read(State::host_items);
+    let saved = BackupChange::Saved { started_at, directory, options, items, host_items };
     leader.commit(Command::ChangeBackups(saved)).await?;
     Ok(())
 }

@@ -7,6 +7,7 @@ use bramble_core::command::{BackupChange, Command};
 use bramble_core::model::{AgentId, BackupOptions, DataItem, SkippedPath};
 use bramble_protocol::backup::PathStep;
 use bramble_protocol::message::StreamRequest;
+use std::collections::BTreeSet;
 
 impl Leader {
     /// # Errors
@@ -17,17 +18,22 @@ impl Leader {
     ) -> Result<BackupPlan, FullBackupError> {
         let (paths, known) =
             self.store.read(|state| (paths_to_survey(state, options), state.skipped_paths.clone()));
-        let mut changes = Vec::new();
+        let mounted = self
+            .store
+            .read(|state| BTreeSet::from_iter(state.written_host_directories().into_keys()));
+        let mut found = known.clone();
+        found.retain(|item, _| item.path().is_some_and(|path| mounted.contains(path)));
         for (agent_id, directory) in paths {
             // The copy reports a node that does not respond.
             let Ok(skipped) = self.survey(&agent_id, &directory.path).await else { continue };
             let item = DataItem::Path(directory);
-            if known.get(&item).copied() != skipped {
-                changes.push((item, skipped));
-            }
+            match skipped {
+                Some(skipped) => found.insert(item, skipped),
+                None => found.remove(&item),
+            };
         }
-        if !changes.is_empty() {
-            self.commit(Command::ChangeBackups(BackupChange::Surveyed(changes))).await?;
+        if found != known {
+            self.commit(Command::ChangeBackups(BackupChange::Surveyed(found))).await?;
         }
         Ok(self.store.read(|state| plan_backup(state, options))?)
     }

@@ -10,6 +10,7 @@ use crate::store::Subscription;
 use bramble_core::command::{Command, InstancePlacement};
 use bramble_core::deploy::prefer_holders;
 use bramble_core::event::Event;
+use bramble_core::level::Gate;
 use bramble_core::model::{InstanceId, Resources};
 use bramble_core::scheduler::{self, Placement, Policy};
 use bramble_core::volumes::{keep_room, pending_failovers};
@@ -119,7 +120,10 @@ fn schedule(
         control.frameworks.restrict(state, &offers, &mut demands, now);
         // The commit of a batch starts the next pass.
         let (policy, batch) = (Policy { port_seed: *round }, scheduler::batch_size(offers.len()));
-        let placement = scheduler::place_batch(&offers, &demands, &policy, batch);
+        let mut placement = scheduler::place_batch(&offers, &demands, &policy, batch);
+        if !state.supports(Gate::RetainedLayers) {
+            placement.decisions.iter_mut().for_each(|decision| decision.retains_layer = false);
+        }
         let requirements = demands
             .iter()
             .map(|demand| (demand.instance_id.clone(), demand.app.resources))

@@ -9,6 +9,7 @@ use crate::raft_members::Membership;
 use crate::store::Store;
 use bramble_core::autopilot::{MembershipChange, RaftRole};
 use bramble_core::command::{Command, Rejection};
+use bramble_core::level::Gate;
 use bramble_core::model::{NodeId, NodeRole, NodeTombstone, State};
 use bramble_net::{CloseReason, LinkError};
 use bramble_protocol::native::RemovedNode;
@@ -139,6 +140,7 @@ impl Administration {
         let (token, sealed) = self.ca.new_token().await?;
         let join_secret_sha256 = self.ca.admitting_digest(&token);
         let command = Command::RemoveNode {
+            awaits_volumes: self.store.read(|state| state.supports(Gate::KnownData)),
             node_id: node_id.clone(),
             join_secret_sha256,
             sealed: Some(sealed),

@@ -225,7 +225,13 @@ impl Operator {
             }
         }
         let (node_id, join_secret_sha256) = (NodeId::new(node.as_str()), String::new());
-        self.propose(Command::RemoveNode { node_id, join_secret_sha256, sealed: None }).await
+        self.propose(Command::RemoveNode {
+            node_id,
+            join_secret_sha256,
+            sealed: None,
+            awaits_volumes: true,
+        })
+        .await
     }
 
     async fn write_keys(&self) -> Option<u64> {

@@ -53,7 +53,7 @@ fn token(key_id: &str) -> SealedToken {
 }
 
 fn remove(state: &mut State, id: &str) -> Result<Vec<Event>, Rejection> {
-    remove_node(state, &NodeId::new(id), "new", Some(&token("k")))
+    remove_node(state, &NodeId::new(id), "new", Some(&token("k")), true)
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn a_rejected_removal_changes_nothing() {
     ];
     for (id, key, rejection) in rows {
         let before = state.clone();
-        let result = remove_node(&mut state, &NodeId::new(id), "x", Some(&token(key)));
+        let result = remove_node(&mut state, &NodeId::new(id), "x", Some(&token(key)), true);
         assert_eq!(result, Err(rejection));
         assert_eq!(state, before);
     }
