@@ -198,6 +198,8 @@ fn operations(is_full: bool) -> Vec<Operation> {
         ("options", _) => json!({"failover_after": "30s"}),
         ("values", _) => json!({"api-port": is_full.then_some("8081")}),
         ("grants", _) => json!(["path:/srv/my photos"]),
+        ("hostDirectories", _) => json!(["pi-1:/srv/my photos"]),
+        ("exclude", _) => json!(["/srv/my films"]),
         (_, Some("boolean")) => json!(is_full),
         (_, Some("integer")) => json!(1),
         (_, None) if !is_full => Value::Null,
