@@ -4,13 +4,14 @@
 usage: run.py BINARY [--quick] [--idle SECONDS] [--generator PATH]
               [--only one|many|gateway|services|jobs|frameworks|scaling|network|volumes|backup|kv|slow|
                       node-loss|unattended|idle-writes|access|counts|long-link|instructions|nomad|
-                      docker|docker-compose|coexistence|scale|scale-10000]
+                      layers|docker|docker-compose|coexistence|scale|scale-10000]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
 HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`),
 Mesos frameworks (`frameworks`), autoscaling (`scaling`), the cluster network beside nebula and
 wireguard-go (`network`), replicated volumes beside rsync (`volumes`), and the key-value store beside etcd
-(`kv`). `backup` compares with restic, and needs 35 GB. `slow` puts three masters on emulated SD cards.
+(`kv`). `backup` compares with restic, and needs 35 GB. `slow` puts three masters on emulated SD cards,
+and `layers` restarts containers on one.
 `scale` and `scale-10000`, with simulated agents, run only on request.
 `unattended` measures growth, the journal and old logs. `idle-writes` takes two hours, and runs on request.
 `access` rotates keys under load, and compares the API and the overlay with the previous release.
@@ -52,6 +53,7 @@ import frameworks  # noqa: E402
 import gateway  # noqa: E402
 import jobs  # noqa: E402
 import kv  # noqa: E402
+import layers  # noqa: E402
 import long_link  # noqa: E402
 import network  # noqa: E402
 import node_loss  # noqa: E402
@@ -79,7 +81,7 @@ parser.add_argument("--only",
                     choices=["one", "many", "gateway", "services", "jobs", "scaling", "network", "volumes",
                              "node-loss", "unattended", "idle-writes", "access", "counts", "long-link",
                              "instructions",
-                             "backup", "frameworks", "kv", "slow", "nomad", "docker", "docker-compose",
+                             "backup", "frameworks", "kv", "slow", "layers", "nomad", "docker", "docker-compose",
                              "coexistence", "scale", "scale-10000"])
 parser.add_argument("--generator", default="target/release/bramble-load", type=os.path.abspath)
 parser.add_argument("--idle", type=int, metavar="SECONDS")
@@ -261,6 +263,7 @@ def benchmarks() -> list[tuple[str, Benchmark]]:
         ("instructions", pull_instructions.measure),
         ("kv", kv.measure),
         ("slow", slow.measure),
+        ("layers", layers.measure),
         ("nomad", nomad.measure),
         ("docker", docker.measure),
         ("docker-compose", compose.measure),

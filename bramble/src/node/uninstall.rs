@@ -9,6 +9,7 @@ use crate::config::{DATA_DIR, NodeConfig};
 use anyhow::{Context, Result, bail};
 use bramble_agent::runtime::executors_cgroup;
 use bramble_agent::sandboxes::work_root::{self, IMAGES_DIR, WORK_DIR};
+use bramble_agent::volumes::stored_volumes;
 use bramble_client::output::{print, print_json};
 use bramble_net::restore_forwarding;
 use serde_json::json;
@@ -179,10 +180,18 @@ async fn confirm(config: &NodeConfig, options: UninstallOptions) -> Result<bool>
             config.data_dir.display()
         )
     } else {
+        let volumes = stored_volumes(&config.data_dir);
+        let names = volumes.iter().map(|id| id.original_name().unwrap_or(id.as_str()));
+        let list = match Vec::from_iter(names).join(", ") {
+            names if names.is_empty() => String::new(),
+            names => format!(
+                "\nThese volumes are lost, unless they have a replica or a backup: {names}."
+            ),
+        };
         format!(
             "{} will be deleted, including this node's Raft log, keys, images and all volume \
          data. If this is the only master and you have no backup, the cluster's \
-         definitions and secrets are permanently lost.",
+         definitions and secrets are permanently lost.{list}",
             config.data_dir.display()
         )
     };

@@ -84,6 +84,9 @@ pub enum ClientError {
     PlainToken { target: String, variable: &'static str, fingerprint: &'static str },
     #[error("connection lost")]
     Http(#[source] hyper::Error),
+    /// The data of an upload could not be read.
+    #[error("{0}")]
+    Body(String),
     #[error("failed to build the request")]
     Request(#[source] http::Error),
     #[error("{message}")]

@@ -28,6 +28,7 @@ use crate::platform::connect_locally;
 use anyhow::Result;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use bramble_core::error_chain::chain;
 use bramble_io::keep_alive;
 use bramble_protocol::operations::Route;
 use bytes::Bytes;
@@ -373,7 +374,10 @@ async fn send(
     // In hyper 1.12, a request can hang forever if its connection closes while the sender is still
     // alive.
     drop(sender);
-    response.await.map_err(ClientError::Http)
+    response.await.map_err(|error| match std::error::Error::source(&error) {
+        Some(cause) if error.is_user() => ClientError::Body(chain(cause)),
+        _ => ClientError::Http(error),
+    })
 }
 
 /// Creates a request body from in-memory bytes.

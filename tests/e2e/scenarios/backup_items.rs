@@ -122,6 +122,9 @@ fn unusual_files_return_from_a_directory_into_any_cluster_or_none() {
     assert!(old.succeeds(&["backup", "files", "shop_plain", &from]).contains("./dangling"));
     old.succeeds(&["backup", "extract", "shop_plain", &from, "--to", text(&out)]);
     assert_eq!(sh(&out, DESCRIBE), shop.expected[1]);
+    let (file, single) = (old.root().join("shop/files/a b, ü"), old.root().join("single"));
+    old.succeeds(&["backup", "extract", text(&file), &from, "--to", text(&single)]);
+    assert_eq!(sh(&single, "cat ./*"), "one\n");
     old.succeeds(&["backup", "verify", &from]);
     damage(&saved, "ls bramble-*/00002.tar.sealed | tail -1");
     assert!(old.fails(&["backup", "verify", &from]).contains("is damaged"));

@@ -23,6 +23,7 @@ pub(super) const MODE_VOLUME: u32 = 0o755;
 const SLASH: char = '\u{2215}';
 const SLASH_TEXT: &str = "\u{2215}";
 
+const VOLUMES_DIR: &str = "volumes";
 /// The directory under `volumes` that is not a volume.
 const STATE_DIR: &str = ".state";
 
@@ -38,7 +39,7 @@ impl Layout {
     /// # Errors
     /// An I/O error occurs.
     pub fn open(data_dir: &Path) -> Result<Self, VolumeError> {
-        let directory = data_dir.join("volumes");
+        let directory = data_dir.join(VOLUMES_DIR);
         let markers = data_dir.join("agent/volumes");
         create(&directory, MODE_PRIVATE)?;
         create(&markers, MODE_PRIVATE)?;
@@ -62,10 +63,7 @@ impl Layout {
 
     /// Returns the volumes that have data on this node.
     pub fn stored(&self) -> Vec<VolumeId> {
-        let mut ids = ids_in(&self.directory);
-        ids.retain(|id| file_name(id).is_ok());
-        ids.sort();
-        ids
+        volumes_in(&self.directory)
     }
 
     /// Returns the path of a volume's data, and its state directory.
@@ -142,6 +140,18 @@ pub(super) fn remove_path(path: &Path) -> Result<(), VolumeError> {
         Err(error) => Err(error),
     };
     removed.map_err(VolumeError::io("remove", path))
+}
+
+/// Returns the volumes that have data in a data directory, whether or not its node is running.
+pub fn stored_volumes(data_dir: &Path) -> Vec<VolumeId> {
+    volumes_in(&data_dir.join(VOLUMES_DIR))
+}
+
+fn volumes_in(directory: &Path) -> Vec<VolumeId> {
+    let mut ids = ids_in(directory);
+    ids.retain(|id| file_name(id).is_ok());
+    ids.sort();
+    ids
 }
 
 fn ids_in(directory: &Path) -> Vec<VolumeId> {

@@ -41,6 +41,7 @@ pub use disk::{Disk, NewestSnapshot, OnProgress, Pace, Pending, Source, Space};
 pub use error::VolumeError;
 pub use headroom::Headroom;
 pub(crate) use host_disk::HostDisk;
+pub use layout::stored_volumes;
 pub(crate) use path_replacement::PathReplacement;
 pub use streams::{Incoming, Outgoing, Peers, Stream};
 pub(crate) use survey::survey;

@@ -7,6 +7,7 @@ use crate::api::Client;
 use crate::commands::args::{GlobalArgs, name};
 use crate::output::{note, print, print_json};
 use anyhow::{Context, Result, ensure};
+use bramble_core::model::HostDirectory;
 use bramble_protocol::backup::{BackupItem, RepositoryRequest, SINGLE_FILE};
 use bramble_protocol::native::DataItemList;
 use clap::Args;
@@ -37,7 +38,7 @@ pub struct FilesArgs {
 
 #[derive(Args, Debug)]
 pub struct ExtractArgs {
-    /// Volume or [NODE:]PATH
+    /// Volume or [NODE:]PATH, which may be a file or directory within a saved path
     #[arg(value_parser = name)]
     item: String,
     /// Files or directories within it [default: all]
@@ -140,6 +141,19 @@ pub(super) async fn files(client: &Client, global: &GlobalArgs, args: &FilesArgs
     if global.json { print_json(&json!(items)) } else { report::print_items(items) }.map(|()| 0)
 }
 
+/// Splits `[NODE:]PATH` into the innermost saved directory above the path, and the path itself.
+fn split_path<'a>(text: &'a str, saved: &[BackupItem]) -> Option<(String, &'a str)> {
+    let (node, path) = text.split_at(text.find('/')?);
+    let is_on_node = |directory: &HostDirectory| {
+        node.is_empty() || node.strip_suffix(':') == Some(directory.node.as_str())
+    };
+    let directories = saved.iter().filter_map(|item| item.data_item()?.path().cloned());
+    let above = directories.filter(|directory| is_on_node(directory) && directory.contains(path));
+    let innermost = above.max_by_key(|directory| directory.path.len())?;
+    (Path::new(path) != Path::new(&innermost.path))
+        .then(|| (format!("{node}{}", innermost.path), path))
+}
+
 pub(super) async fn extract(client: &Client, args: &ExtractArgs) -> Result<u8> {
     let to = &args.to;
     ensure!(
@@ -148,7 +162,16 @@ pub(super) async fn extract(client: &Client, args: &ExtractArgs) -> Result<u8> {
         to.display()
     );
     let (backups, list) = args.choice.open(client).await?;
-    let copy = copies::find_one(&backups, &list, &item_name(client, &args.item).await?).await?;
+    let newest = backups.source(&backups.entries[0]).await?;
+    let (item, files) = match split_path(&args.item, &newest.contents.items) {
+        Some((item, path)) if args.files.is_empty() => (item, vec![path.to_string()]),
+        Some((item, path)) => {
+            let below = |file| Path::new(path).join(file).display().to_string();
+            (item, args.files.iter().map(below).collect())
+        }
+        None => (item_name(client, &args.item).await?, args.files.clone()),
+    };
+    let copy = copies::find_one(&backups, &list, &item).await?;
     std::fs::create_dir_all(to).with_context(|| format!("failed to create {}", to.display()))?;
     let mut tar = Command::new("tar");
     tar.args(["-xpf", "-", "--numeric-owner", "-C"]).arg(to);
@@ -170,7 +193,7 @@ pub(super) async fn extract(client: &Client, args: &ExtractArgs) -> Result<u8> {
             .then(|| format!("--strip-components={}", root.matches('/').count())),
     );
     let host_path = format!("{}/", copy.saved.name.trim_end_matches('/'));
-    tar.args(args.files.iter().map(|file| {
+    tar.args(files.iter().map(|file| {
         let absolute = file.strip_prefix(&host_path).filter(|_| file.starts_with('/'));
         let file = absolute.unwrap_or(file.trim_start_matches(&root));
         format!("{root}{}", file.trim_start_matches("./").trim_matches('/'))
