@@ -80,8 +80,8 @@ parser.add_argument("--quick", action="store_true")
 parser.add_argument("--only",
                     choices=["one", "many", "gateway", "services", "jobs", "scaling", "network", "volumes",
                              "node-loss", "unattended", "idle-writes", "access", "counts", "long-link",
-                             "instructions",
-                             "backup", "frameworks", "kv", "slow", "layers", "nomad", "docker", "docker-compose",
+                             "instructions", "layers",
+                             "backup", "frameworks", "kv", "slow", "nomad", "docker", "docker-compose",
                              "coexistence", "scale", "scale-10000"])
 parser.add_argument("--generator", default="target/release/bramble-load", type=os.path.abspath)
 parser.add_argument("--idle", type=int, metavar="SECONDS")
