@@ -1,6 +1,7 @@
 """Benchmarks the writable layer that a container keeps, on an emulated SD card."""
 
 import statistics
+import subprocess
 import time
 from contextlib import ExitStack
 
@@ -54,5 +55,6 @@ def shell(node: Host, name: str, script: str) -> None:
 
 def timed(node: Host, *words: str) -> float:
     began = time.monotonic()
-    node.inside(node.binary, "--run-dir", f"{node.root}/run", *words)
+    command = [*node.enter(), node.binary, "--run-dir", f"{node.root}/run", *words]
+    subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
     return time.monotonic() - began
