@@ -89,6 +89,8 @@ pub enum PathStep {
     /// Examines the path before its first backup. The reply is followed by an optional
     /// [`bramble_core::model::SkippedPath`].
     Survey,
+    /// Creates the path as an empty directory if it is missing. The reply is followed by an empty frame.
+    Create,
     /// Receives the data, and leaves the current files as they are.
     Stage(crate::volume::VolumeRequest),
     /// The reply is followed by a [`crate::native::RestoredPath`] frame.

@@ -49,6 +49,23 @@ fn a_host_path_is_forecast_backed_up_and_awaited_like_a_volume() {
     master.succeeds(&["restore", "--project", "shop", "--yes", text(&saved)]);
     assert_eq!(master.shell("shop/db", "cat /d/row"), "saved\n");
 
+    // The path vanishes, as with a disk that is not mounted.
+    let restart_without_data = || {
+        master.succeeds(&["stop", "shop/db", "--wait"]);
+        std::fs::rename(&data, disk.path().join("away")).unwrap();
+        master.api("PUT", "/v2/apps/shop/db", Some(r#"{"instances": 1}"#)).expect(200);
+        eventually("the wait", || master.succeeds(&["why", "shop/db"]).find("does not exist"));
+        assert!(!data.exists());
+    };
+    restart_without_data();
+    std::fs::rename(disk.path().join("away"), &data).unwrap();
+    master.running("shop/db", 1);
+    assert_eq!(master.shell("shop/db", "cat /d/row"), "saved\n");
+    restart_without_data();
+    master.succeeds(&["restore", "--path", text(&data), "--skip-data"]);
+    master.running("shop/db", 1);
+    assert_eq!(master.shell("shop/db", "ls /d"), "");
+
     cluster.lab.power_off(1);
     std::fs::remove_dir_all(&data).unwrap();
     let token = cluster.token();

@@ -70,7 +70,9 @@ pub(super) async fn wait_for_paths(spec: &TaskSpec, progress: Progress<'_>) {
         let mut is_reported = false;
         while tokio::fs::metadata(path).await.is_err() {
             if !std::mem::replace(&mut is_reported, true) {
-                progress(format!("waiting: {path} does not exist. Mount its disk, or create it"));
+                progress(format!(
+                    "waiting: {path} does not exist. Mount its disk, restore it from a backup, or create it"
+                ));
             }
             tokio::time::sleep(PATH_POLL_INTERVAL).await;
         }

@@ -61,6 +61,12 @@ impl Streams {
                     .await;
             }
             (_, Some(refusal)) => refusal,
+            (PathStep::Create, None) => match tokio::fs::create_dir_all(path).await {
+                Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
+                    format!("failed to create {path}: {error}")
+                }
+                _ => return respond(send, ()).await,
+            },
             (PathStep::Survey, None) => {
                 let skipped = disk_bound::call(|| survey(path.as_ref(), UNDECIDED_PATH_BYTES_MAX));
                 return respond(send, skipped).await;

@@ -69,7 +69,11 @@ pub(super) async fn skip(client: &Client, args: &PartArgs) -> Result<u8> {
                 || item.path().is_some_and(|host| host.path == *text)
         })
     };
-    items.retain(|view| view.awaits_restore && (args.includes(view) || is_named(&view.item)));
+    // Only its node knows that a host path is missing.
+    items.retain(|view| {
+        let may_wait = view.awaits_restore || view.item.path().is_some();
+        (view.awaits_restore && args.includes(view)) || (may_wait && is_named(&view.item))
+    });
     ensure!(
         !items.is_empty(),
         "no such data waits for a restore. `bramble doctor` lists what does"

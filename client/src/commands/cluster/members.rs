@@ -150,8 +150,10 @@ fn render_removal(removed: &RemovedNode) -> String {
     let mut text = format!("removed {} ({id})", removed.name);
     match removed.tasks {
         0 => {}
-        1 => text.push_str("; its task will be replaced on another node"),
-        more => text.push_str(&format!("; its {more} tasks will be replaced on other nodes")),
+        1 => text.push_str("; its task moves to another node, unless it waits for its data"),
+        more => text.push_str(&format!(
+            "; its {more} tasks move to other nodes, unless they wait for their data"
+        )),
     }
     text.push_str("\nall join tokens were revoked. ");
     text.push_str(keys::TOKEN_ADVICE);

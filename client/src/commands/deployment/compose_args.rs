@@ -176,7 +176,7 @@ pub(super) struct UpArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct CreateArgs {
-    /// Restart the services even if they have not changed
+    /// Start the services from their images even if they have not changed, which discards files outside volumes
     #[arg(long)]
     pub(super) force_recreate: bool,
     /// Leave the services that exist as they are, and only start them

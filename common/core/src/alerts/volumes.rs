@@ -137,6 +137,23 @@ impl VolumeFacts<'_> {
             let subject = AlertSubject::Volume(volume.name.clone());
             let remedy =
                 super::backups::restore_remedy(state, &DataItem::Volume(volume.name.clone()));
+            // Only an import creates a volume that waits, and that no node or backup has had.
+            let record = state.item_record(&DataItem::Volume(volume.name.clone()));
+            if record.former_nodes.is_empty()
+                && record.saved_at().is_none()
+                && state.restore.is_none()
+            {
+                let name = volume.name.clone();
+                let remedy = Remedy::run(
+                    "if it was interrupted, repeat it",
+                    Operation::ImportVolume { volume: name },
+                );
+                return Some(subject.alert(
+                    Kind::VolumeUnavailable,
+                    "it waits for its data from an import",
+                    remedy,
+                ));
+            }
             return Some(subject.alert(
                 Kind::VolumeUnavailable,
                 "it waits for its data from a backup",

@@ -47,14 +47,14 @@ impl App {
             Volume::Host { host_path, mode: VolumeMode::ReadWrite, .. } => Some(host_path),
             _ => None,
         });
-        let is_exempt = |path: &str| {
-            let exempt = self.policy().stateless_paths();
-            exempt.iter().any(|parent| Path::new(path).starts_with(parent))
-        };
-        written
-            .filter(|path| path.starts_with('/'))
-            .map(|path| path.trim_end_matches('/'))
-            .filter(move |path| !is_system_path(path) && !is_exempt(path))
+        written.filter(|path| self.may_hold_data(path)).map(|path| path.trim_end_matches('/'))
+    }
+
+    fn may_hold_data(&self, host_path: &str) -> bool {
+        let stateless = self.policy().stateless_paths();
+        host_path.starts_with('/')
+            && !is_system_path(host_path.trim_end_matches('/'))
+            && !stateless.iter().any(|parent| Path::new(host_path).starts_with(parent))
     }
 
     /// Returns the bound paths and host paths in which the app may keep data.
@@ -64,6 +64,24 @@ impl App {
 }
 
 impl State {
+    /// Returns the host paths with which a pinned app has run. If one is missing, its data is, so the
+    /// node must not create it.
+    pub fn used_host_paths<'a>(&self, app: &'a App) -> Vec<&'a str> {
+        let mut paths = Vec::from_iter(app.host_paths().filter(|path| app.may_hold_data(path)));
+        if paths.is_empty() || app.confined_node().is_none() {
+            return Vec::new();
+        }
+        let Some(record) = self.apps.get(&app.id) else { return Vec::new() };
+        let has_run_with = |path: &&str| {
+            let versions = record.versions.iter().chain([&record.app]);
+            versions
+                .filter(|version| record.known_good.contains(&version.last_config_change))
+                .any(|version| version.host_paths().any(|earlier| earlier == *path))
+        };
+        paths.retain(has_run_with);
+        paths
+    }
+
     /// Returns the host paths in which apps that are pinned to a node may keep data, each with such an app.
     pub fn written_host_directories(&self) -> BTreeMap<HostDirectory, &App> {
         let mut directories = BTreeMap::new();

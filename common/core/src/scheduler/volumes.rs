@@ -79,7 +79,9 @@ struct VolumeNeeds<'a> {
 impl<'a> VolumeNeeds<'a> {
     /// Returns `None` if the instance has no volumes.
     fn of(state: &'a State, app: &App, reservation: Option<&Reservation>) -> Option<Self> {
-        if !state.follows(replay::VOLUMES) || !(app.is_resident() || app.has_external_volumes()) {
+        let has_data =
+            app.is_resident() || app.has_external_volumes() || state.paused_apps.contains(&app.id);
+        if !state.follows(replay::VOLUMES) || !has_data {
             return None;
         }
         let named = state.named_volumes_of(app);

@@ -50,7 +50,7 @@ pub(super) fn change(state: &mut State, change: &BackupChange) -> Result<Vec<Eve
         }
         BackupChange::Release(item) => release(state, item),
         BackupChange::ReplaceNode { old, old_id, new, outdated, host_items } => {
-            add_host_records(state, host_items.iter());
+            lost_node::await_host_items(state, old, host_items);
             return lost_node::replace(state, (old, old_id.as_ref()), new, outdated);
         }
     }
@@ -66,8 +66,11 @@ fn record_saved(
 ) {
     let mut existing = state.named_items(options);
     existing.extend(host_items.iter().map(|host| host.item.clone()));
-    let is_saved = |host: &&HostItem| items.iter().any(|(item, _)| *item == host.item);
-    add_host_records(state, host_items.iter().filter(is_saved));
+    for HostItem { item, project } in host_items {
+        if items.iter().any(|(saved, _)| saved == item) {
+            state.backup_items.entry(item.clone()).or_default().project.clone_from(project);
+        }
+    }
     let set = |record: &mut ItemRecord, at: Option<Time>| match directory {
         Some(directory) => record.directory = at.map(|at| (at, directory.clone())),
         None => record.scheduled = at,
@@ -91,12 +94,6 @@ fn record_saved(
         set(record, None);
         item.path().is_some() && record.project.is_none() && record.saved_at().is_some()
     });
-}
-
-fn add_host_records<'a>(state: &mut State, items: impl Iterator<Item = &'a HostItem>) {
-    for HostItem { item, project } in items {
-        state.backup_items.entry(item.clone()).or_default().project.clone_from(project);
-    }
 }
 
 fn release(state: &mut State, item: &DataItem) {

@@ -4,7 +4,9 @@ use super::{instances, volume_owners};
 use crate::backup::repin;
 use crate::command::Rejection;
 use crate::event::Event;
-use crate::model::{Agent, AgentId, DataItem, HostDirectory, OperationKind, State, VolumeId};
+use crate::model::{
+    Agent, AgentId, DataItem, HostDirectory, HostItem, ItemRecord, OperationKind, State, VolumeId,
+};
 use crate::replay;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -64,6 +66,17 @@ pub(super) fn remove_namesake(state: &mut State, leaving: &AgentId) {
         let Some(record) = state.backup_items.get_mut(&DataItem::Path(path)) else { continue };
         if record.intact_on.take_if(|holder| is_last || holder == leaving).is_some() {
             record.awaits_restore = !is_last;
+        }
+    }
+}
+
+/// Marks the host paths of a lost node that have no record yet.
+pub(super) fn await_host_items(state: &mut State, node: &str, items: &[HostItem]) {
+    for HostItem { item, project } in items {
+        if !state.backup_items.contains_key(item) {
+            let record = ItemRecord { project: project.clone(), ..<_>::default() };
+            state.backup_items.insert(item.clone(), record);
+            await_path(state, item.clone(), node);
         }
     }
 }

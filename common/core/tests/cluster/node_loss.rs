@@ -4,7 +4,7 @@ use crate::backups::cluster;
 use crate::harness::*;
 use bramble_core::alerts::derived_alerts;
 use bramble_core::backup::{CopyMethod, plan_backup};
-use bramble_core::command::{AppChange, BackupChange, Command};
+use bramble_core::command::{AppChange, BackupChange, Command, VolumeChange};
 use bramble_core::deploy::{Holdings, last_copies, missing_copies};
 use bramble_core::model::*;
 use bramble_core::what_if::{BestCopy, Facts, Loss, Risk, loss_of};
@@ -146,6 +146,11 @@ fn writable_host_paths_are_items_unless_they_hold_no_data() {
     assert_eq!(copied(&options), [(item("/srv/data"), CopyMethod::Paused)]);
     options.host_directories.extend(item("/srv").path().cloned());
     assert_eq!(copied(&options).len(), 2);
+
+    let apps = [AppId::new("/db")].into();
+    cluster.must(Command::ChangeVolume(VolumeChange::PauseApps { apps }));
+    let conflicts = cluster.state.volume_conflicts(&cluster.stored("/db").app, None);
+    assert!(conflicts.contains_key(&AgentId::new("a")), "a paused app does not start again");
 }
 
 #[test]

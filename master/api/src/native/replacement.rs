@@ -133,8 +133,14 @@ pub(crate) async fn replace_node(
         outdated = api.store.read(|state| outdated_volumes(state, id, &view));
         volumes::take_from(call, id.as_str(), true).await?;
     }
-    let mut host_items = api.store.read(State::host_items);
-    host_items.retain(|host| host.item.path().is_some_and(|path| path.node == old));
+    let host_items = api.store.read(|state| {
+        let is_lost = |path: &HostDirectory| match &old_id {
+            Some(id) => state.has_path(id, path),
+            None => path.node == old,
+        };
+        let items = state.host_items().into_iter();
+        items.filter(|host| host.item.path().is_some_and(is_lost)).collect()
+    });
     let replace = BackupChange::ReplaceNode {
         old,
         old_id: old_id.clone(),

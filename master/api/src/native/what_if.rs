@@ -4,7 +4,7 @@ use super::{agents, members, stream_permit};
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use bramble_core::autopilot::RaftRole;
-use bramble_core::model::{AppId, DataItem, FAILOVER_VOTERS_MIN, NodeId, State, Time};
+use bramble_core::model::{AppId, DataItem, FAILOVER_VOTERS_MIN, NodeId, SkippedPath, State, Time};
 use bramble_core::remedy::{Operation, Remedy};
 use bramble_core::units::format_age;
 use bramble_core::what_if::{AppOutcome, BestCopy, Facts, Risk, loss_of};
@@ -261,7 +261,12 @@ pub(super) fn data_view(state: &State, item: DataItem, best: BestCopy, date: Tim
             )
         }
         BestCopy::None => {
-            let remedy = if state.backups.is_some() {
+            let is_large = |path| state.skipped_path(path) == Some(SkippedPath::Large);
+            let remedy = if item.path().is_some_and(is_large) {
+                Remedy::outside(
+                    "it has more than 10 GB, so a backup needs --host-dir with its name",
+                )
+            } else if state.backups.is_some() {
                 Remedy::run("do not exclude it, and back it up", Operation::RunBackup)
             } else {
                 Operation::ScheduleBackups.into()

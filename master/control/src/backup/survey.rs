@@ -1,4 +1,4 @@
-//! Plans a full backup, after the nodes have examined the host paths that no backup has yet.
+//! Asks nodes to examine host paths before their first backup, and to create those that a user gives up.
 
 use super::FullBackupError;
 use crate::leader::Leader;
@@ -10,6 +10,8 @@ use bramble_protocol::message::StreamRequest;
 use std::collections::BTreeSet;
 
 impl Leader {
+    /// Plans a full backup with the nodes' current reports.
+    ///
     /// # Errors
     /// The options do not say how to copy some data, or this master has lost the leadership.
     pub async fn plan_backup(
@@ -36,6 +38,16 @@ impl Leader {
             self.commit(Command::ChangeBackups(BackupChange::Surveyed(found))).await?;
         }
         Ok(self.store.read(|state| plan_backup(state, options))?)
+    }
+
+    /// Lets the tasks that wait for a missing host path start without its data.
+    ///
+    /// # Errors
+    /// The node does not respond, or refuses.
+    pub async fn create_path(&self, agent_id: &AgentId, path: &str) -> Result<(), FullBackupError> {
+        let request =
+            StreamRequest::RestorePath { path: path.into(), grants: None, step: PathStep::Create };
+        Ok(self.open(agent_id, request).await?.read_response().await?)
     }
 
     async fn survey(

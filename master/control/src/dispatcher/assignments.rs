@@ -9,12 +9,12 @@ use bramble_protocol::message::AssignmentSet;
 use bramble_protocol::secret::Secret;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The assignments last sent in a session. Only the two mutable properties of a task are stored:
-/// whether it should run, and its version, which changes when it is resized.
+/// The assignments last sent in a session. Only the mutable properties of a task are stored: whether
+/// it should run, its version, which changes when it is resized, and the number of its used host paths.
 #[derive(Default)]
 pub(super) struct SentAssignments {
     generation: Option<u64>,
-    tasks: BTreeMap<TaskId, (bool, Time)>,
+    tasks: BTreeMap<TaskId, (bool, Time, usize)>,
     /// The tasks that still run for the gateways' sake, each with a log index at which it was due to
     /// stop.
     draining: BTreeMap<TaskId, u64>,
@@ -48,8 +48,11 @@ impl SentAssignments {
             state.tasks_on(agent_id).filter(|entry| !entry.1.state.is_terminal())
         {
             let stopped_at = draining.get(&task.id).copied().unwrap_or(state.applied_index);
-            let mut desired = (instance.goal == Goal::Running, instance.assigned_version());
-            if let Some(before @ (true, _)) = self.tasks.get(&task.id)
+            let app = state.assigned_app(instance);
+            let used_paths = app.map(|app| state.used_host_paths(app)).unwrap_or_default();
+            let mut desired =
+                (instance.goal == Goal::Running, instance.assigned_version(), used_paths.len());
+            if let Some(before @ (true, ..)) = self.tasks.get(&task.id)
                 && !desired.0
                 && is_routed_to(&task.id, stopped_at)
             {
@@ -57,12 +60,12 @@ impl SentAssignments {
                 desired = *before;
             }
             if self.tasks.get(&task.id) != Some(&desired) {
-                let app = state.assigned_app(instance);
                 let Some(mut assignment) = app.and_then(|app| taskenv::assignment(app, instance))
                 else {
                     tracing::error!(task_id = %task.id, "cannot assign task: its app version is no longer retained");
                     continue;
                 };
+                assignment.spec.required_paths.extend(used_paths.into_iter().map(String::from));
                 if assignment.spec.network != TaskNetwork::Host {
                     assignment.spec.subnet = state.subnet_share(agent_id);
                 }

@@ -52,7 +52,15 @@ pub(crate) async fn record_backup(call: &RequestContext, body: Body) -> Result<(
 }
 
 pub(crate) async fn skip_restore(call: &RequestContext, item: DataItem) -> Result<(), ApiError> {
-    if !call.api().store.read(|state| state.item_record(&item).awaits_restore) {
+    let host_path = call.api().store.read(|state| {
+        let directory = item.path()?;
+        state.written_host_directories().get(directory)?;
+        let agent = state.agent_named(&directory.node).filter(|agent| agent.reachable)?;
+        Some((agent.id.clone(), &directory.path))
+    });
+    if let Some((agent_id, path)) = &host_path {
+        leader(call)?.create_path(agent_id, path).await?;
+    } else if !call.api().store.read(|state| state.item_record(&item).awaits_restore) {
         return Err(ApiError::Volume(format!("'{item}' does not wait for a restore")));
     }
     // The volume of an instance cannot get its node from a task.

@@ -118,7 +118,7 @@ async fn await_directories(
 ) -> (Vec<HostDirectory>, Vec<String>) {
     let (mut pending, mut refused, mut taken) = (Vec::new(), Vec::new(), BTreeSet::new());
     let has_apps = current.restore.as_ref().is_some_and(|restore| restore.has_all_records);
-    let host_paths = saved.state.written_host_directories();
+
     let items: Vec<_> = saved.contents.items.iter().chain(saved.contents.missing()).collect();
     for item in items {
         let Some((DataItem::Path(old), agent_id)) =
@@ -153,9 +153,8 @@ async fn await_directories(
             refused.push(format!("{item} is not restored to {node}: {refusal}"));
             continue;
         }
-        // A directory that no project binds is likely to be on a disk that has survived.
-        let is_host_path = project.is_none() || host_paths.contains_key(&old);
-        if !status.is_vacant && is_host_path {
+        // A directory that no app writes to is likely to be on a disk that has survived.
+        if !status.is_vacant && project.is_none() {
             plan.warnings
                 .push(format!("{} on {node} already has files, which stay as they are", old.path));
         } else {
