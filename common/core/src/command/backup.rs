@@ -48,6 +48,8 @@ pub enum BackupChange {
     Verified(Verification),
     /// Replaces [`crate::model::State::skipped_paths`].
     Surveyed(std::collections::BTreeMap<DataItem, crate::model::SkippedPath>),
+    /// Replaces the [`crate::model::AppRecord::used_host_paths`] of these apps.
+    PathsUsed(std::collections::BTreeMap<crate::model::AppId, std::collections::BTreeSet<String>>),
     /// Stops the tasks that mount a path, until it is released.
     Hold(crate::model::HostDirectory),
     /// Lets tasks use an item with the data that it has now.

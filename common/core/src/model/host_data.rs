@@ -4,8 +4,8 @@
 
 use super::backup_item::top_level_group;
 use super::{
-    App, BackupOptions, DataItem, GroupId, HostDirectory, State, Volume, VolumeMode,
-    is_time_zone_path,
+    App, AppId, BackupOptions, DataItem, GroupId, HostDirectory, Scope, State, TaskState, Volume,
+    VolumeMode, is_time_zone_path,
 };
 use crate::level::Gate;
 use serde::{Deserialize, Serialize};
@@ -50,6 +50,12 @@ impl App {
         written.filter(|path| self.may_hold_data(path)).map(|path| path.trim_end_matches('/'))
     }
 
+    /// Returns the host paths of a pinned app that may hold data, including the read-only ones.
+    fn pinned_host_paths(&self) -> Vec<&str> {
+        let paths = Vec::from_iter(self.host_paths().filter(|path| self.may_hold_data(path)));
+        if paths.is_empty() || self.confined_node().is_some() { paths } else { Vec::new() }
+    }
+
     fn may_hold_data(&self, host_path: &str) -> bool {
         let stateless = self.policy().stateless_paths();
         host_path.starts_with('/')
@@ -67,19 +73,40 @@ impl State {
     /// Returns the host paths with which a pinned app has run. If one is missing, its data is, so the
     /// node must not create it.
     pub fn used_host_paths<'a>(&self, app: &'a App) -> Vec<&'a str> {
-        let mut paths = Vec::from_iter(app.host_paths().filter(|path| app.may_hold_data(path)));
-        if paths.is_empty() || app.confined_node().is_none() {
-            return Vec::new();
-        }
-        let Some(record) = self.apps.get(&app.id) else { return Vec::new() };
-        let has_run_with = |path: &&str| {
-            let versions = record.versions.iter().chain([&record.app]);
-            versions
-                .filter(|version| record.known_good.contains(&version.last_config_change))
-                .any(|version| version.host_paths().any(|earlier| earlier == *path))
-        };
-        paths.retain(has_run_with);
+        let mut paths = app.pinned_host_paths();
+        let record = self.apps.get(&app.id);
+        paths.retain(|path| record.is_some_and(|record| record.used_host_paths.contains(*path)));
         paths
+    }
+
+    /// Returns the apps whose running tasks have host paths that are not recorded as used yet, each
+    /// with all paths of those tasks.
+    pub fn newly_used_host_paths(&self, scope: &Scope<AppId>) -> BTreeMap<AppId, BTreeSet<String>> {
+        let mut used = BTreeMap::new();
+        if !self.supports(Gate::KnownData) {
+            return used;
+        }
+        for record in scope.keys(self.apps.keys()).into_iter().filter_map(|id| self.apps.get(id)) {
+            if record
+                .app
+                .pinned_host_paths()
+                .iter()
+                .all(|path| record.used_host_paths.contains(*path))
+            {
+                continue;
+            }
+            let running = self.instances_of(&record.app.id).filter(|instance| {
+                instance.task.as_ref().is_some_and(|task| task.state == TaskState::Running)
+            });
+            let paths = running
+                .filter_map(|instance| self.app_of(instance))
+                .flat_map(App::pinned_host_paths);
+            let paths = BTreeSet::from_iter(paths.map(String::from));
+            if !paths.is_subset(&record.used_host_paths) {
+                used.insert(record.app.id.clone(), paths);
+            }
+        }
+        used
     }
 
     /// Returns the host paths in which apps that are pinned to a node may keep data, each with such an app.

@@ -189,6 +189,9 @@ pub struct AppRecord {
     /// The digest with which a task of the app first ran each image, by qualified name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub first_pulls: BTreeMap<String, String>,
+    /// The host paths with which a task of the app has run while it was pinned to a node.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub used_host_paths: BTreeSet<String>,
     #[serde(default, skip_serializing_if = "super::ImageUpdates::is_empty")]
     pub updates: super::ImageUpdates,
     /// The task that ended last, for any reason, and the agent that has its logs. Only an app with Docker's

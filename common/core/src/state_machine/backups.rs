@@ -41,6 +41,13 @@ pub(super) fn change(state: &mut State, change: &BackupChange) -> Result<Vec<Eve
             state.backups.as_mut().ok_or(Rejection::NoBackupSchedule)?.verification = result.clone()
         }
         BackupChange::Surveyed(paths) => state.skipped_paths.clone_from(paths),
+        BackupChange::PathsUsed(apps) => {
+            for (id, paths) in apps {
+                if let Some(record) = state.apps.get_mut(id) {
+                    record.used_host_paths.clone_from(paths);
+                }
+            }
+        }
         BackupChange::Hold(directory) => {
             // A snapshot stores the key as text, which cannot represent a relative path.
             let item = DataItem::from(DataItem::Path(directory.clone()).to_string());

@@ -8,7 +8,7 @@ use crate::debounce::Debounce;
 use crate::propose::ProposeError;
 use crate::random_ids::RandomIds;
 use crate::store::Subscription;
-use bramble_core::command::{Command, Rejection};
+use bramble_core::command::{BackupChange, Command, Rejection};
 use bramble_core::deploy;
 use bramble_core::lease::{LEASE_MARGIN_MS, LEASE_MS};
 use bramble_core::model::{AgentId, AppId, Scope, State, Time};
@@ -164,6 +164,11 @@ fn reconcile(
             commands.extend(deploy::stuck(state, now));
         }
         commands.extend(deploy::expired(state, now));
+        let used_paths = state.newly_used_host_paths(scope);
+        let has_used_paths = !used_paths.is_empty();
+        if has_used_paths {
+            commands.push(Command::ChangeBackups(BackupChange::PathsUsed(used_paths)));
+        }
         commands.extend(deploy::cancel_rebalance(state, now));
         let rebalanced = rebalancing.run(|| {
             if control.store.settings(state).get(REBALANCE) && grace_remaining.is_zero() {
@@ -180,7 +185,7 @@ fn reconcile(
         commands.extend(scalings);
         commands.extend(deploy::reconcile_drifted(state, &drifted, &mut RandomIds));
         // Keep the scope until the commands have succeeded.
-        if !is_scaling {
+        if !is_scaling && !has_used_paths {
             *scope = Scope::Only(drifted);
         }
         let until_unreachable = deploy::next_unreachable_deadline(state, now).map(|at| at.since_ms(now).max(1));
