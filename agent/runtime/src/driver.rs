@@ -193,7 +193,7 @@ impl Driver for ContainerDriver {
             disk_bound::run(self.volumes.wait_for(&assignment.spec, progress)).await;
         }
         external::wait_for_servers(&assignment.spec, progress).await;
-        external::wait_for_paths(&assignment.spec, progress).await;
+        external::wait_for_paths(self, &assignment.spec, progress).await;
     }
 
     async fn fetch(

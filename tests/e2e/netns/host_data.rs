@@ -3,7 +3,7 @@
 use crate::netns::cluster::{Cluster, hosts};
 use crate::scenarios::compose_files::project;
 use crate::scenarios::full_backup::text;
-use bramble_tests::{BusyboxImage, e2e, eventually};
+use bramble_tests::{BusyboxImage, e2e, eventually, succeed};
 
 #[e2e(seconds = 40, slots = 2)]
 fn a_host_path_is_forecast_backed_up_and_awaited_like_a_volume() {
@@ -54,7 +54,7 @@ fn a_host_path_is_forecast_backed_up_and_awaited_like_a_volume() {
         master.succeeds(&["stop", "shop/db", "--wait"]);
         std::fs::rename(&data, disk.path().join("away")).unwrap();
         master.api("PUT", "/v2/apps/shop/db", Some(r#"{"instances": 1}"#)).expect(200);
-        eventually("the wait", || master.succeeds(&["why", "shop/db"]).find("does not exist"));
+        master.doctor_reports("/data, which is missing");
         assert!(!data.exists());
     };
     restart_without_data();
@@ -65,6 +65,22 @@ fn a_host_path_is_forecast_backed_up_and_awaited_like_a_volume() {
     master.succeeds(&["restore", "--path", text(&data), "--skip-data"]);
     master.running("shop/db", 1);
     assert_eq!(master.shell("shop/db", "ls /d"), "");
+
+    // A mount point stays when its disk goes.
+    let on_node = |line: &str| {
+        let mut command = cluster.lab.node(1).inside("sh");
+        command.args(["-c", line, "sh", text(&data)]);
+        succeed(command);
+    };
+    on_node("mount -t tmpfs disk $1");
+    master.succeeds(&["restart", "shop/db", "--wait"]);
+    master.succeeds(&["stop", "shop/db", "--wait"]);
+    on_node("umount $1");
+    master.api("PUT", "/v2/apps/shop/db", Some(r#"{"instances": 1}"#)).expect(200);
+    master.doctor_reports("/data, which is missing");
+    let failure =
+        master.fails(&["backup", "create", "--all", text(&saved), "--unencrypted", "--live"]);
+    assert!(failure.contains("its disk is not mounted"), "{failure}");
 
     cluster.lab.power_off(1);
     std::fs::remove_dir_all(&data).unwrap();

@@ -4,12 +4,14 @@
 //! It only checks that the server accepts connections; the executor mounts the share.
 
 use super::{ContainerDriver, image_failure};
+use crate::disk_bound;
 use crate::reconciler::{Progress, TerminalStatus};
 use crate::runtime::ExternalMount;
 use crate::volumes::copy_files;
 use bramble_core::model::{
     Assignment, ExternalSource, FILE_VOLUME_ENTRY, FILE_VOLUME_SUFFIX, FILES_IMAGE_ENTRY,
-    NetworkShare, ShareProtocol, TaskSpec, Volume, VolumeMode,
+    NetworkShare, ShareProtocol, TaskSpec, Volume, VolumeMode, is_system_path,
+    missing_path_message,
 };
 use bramble_core::remedy::Operation;
 use bramble_protocol::executor::ShareMount;
@@ -65,16 +67,26 @@ pub(super) async fn wait_for_servers(spec: &TaskSpec, progress: Progress<'_>) {
 }
 
 /// Waits for the host paths that must not be created, as when their disk is not mounted yet.
-pub(super) async fn wait_for_paths(spec: &TaskSpec, progress: Progress<'_>) {
+pub(super) async fn wait_for_paths(
+    driver: &ContainerDriver,
+    spec: &TaskSpec,
+    progress: Progress<'_>,
+) {
+    let mount_points = &driver.volumes.mount_points;
     for path in &spec.required_paths {
         let mut is_reported = false;
-        while tokio::fs::metadata(path).await.is_err() {
+        while disk_bound::call(|| !Path::new(path).exists() || mount_points.lacks_disk(path)) {
             if !std::mem::replace(&mut is_reported, true) {
-                progress(format!(
-                    "waiting: {path} does not exist. Mount its disk, restore it from a backup, or create it"
-                ));
+                progress(missing_path_message(path));
             }
             tokio::time::sleep(PATH_POLL_INTERVAL).await;
+        }
+    }
+    for volume in &spec.volumes {
+        if let Volume::Host { host_path, .. } = volume
+            && !is_system_path(host_path)
+        {
+            disk_bound::call(|| mount_points.remember(host_path));
         }
     }
 }

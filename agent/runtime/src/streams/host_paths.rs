@@ -39,6 +39,10 @@ impl Streams {
         if !self.access.may_copy(path) {
             return Ok(write_frame(send, &StreamReply::Failed(self.refusal())).await?);
         }
+        if disk_bound::call(|| self.volumes.mount_points.lacks_disk(path)) {
+            let reason = format!("{path} is empty, because its disk is not mounted");
+            return Ok(write_frame(send, &StreamReply::Failed(reason)).await?);
+        }
         let (paths, path) = (self.volumes.host_paths(), resolve(path.as_ref()));
         Ok(disk_bound::run(paths.read(path, request, send, receive)).await?)
     }
@@ -65,7 +69,10 @@ impl Streams {
                 Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
                     format!("failed to create {path}: {error}")
                 }
-                _ => return respond(send, ()).await,
+                _ => {
+                    disk_bound::call(|| self.volumes.mount_points.forget(path));
+                    return respond(send, ()).await;
+                }
             },
             (PathStep::Survey, None) => {
                 let skipped = disk_bound::call(|| survey(path.as_ref(), UNDECIDED_PATH_BYTES_MAX));

@@ -17,6 +17,7 @@ mod layout;
 mod loans;
 mod local_files;
 mod loop_device;
+mod mount_points;
 mod owner;
 mod path_replacement;
 mod programs;
@@ -42,6 +43,7 @@ pub use error::VolumeError;
 pub use headroom::Headroom;
 pub(crate) use host_disk::HostDisk;
 pub use layout::stored_volumes;
+pub use mount_points::MountPoints;
 pub(crate) use path_replacement::PathReplacement;
 pub use streams::{Incoming, Outgoing, Peers, Stream};
 pub(crate) use survey::survey;
@@ -98,6 +100,7 @@ struct Worker {
 
 #[derive(Clone)]
 pub struct Volumes {
+    pub(crate) mount_points: MountPoints,
     node: Arc<Node>,
     workers: watch::Sender<BTreeMap<VolumeId, Worker>>,
     /// Serializes the starts and stops of workers. True once the node is shutting down.
@@ -126,8 +129,12 @@ impl Volumes {
             scratch: host_directory::empty_scratch(data_dir),
             reports: watch::Sender::default(),
         };
-        let volumes =
-            Self { node: Arc::new(node), workers: <_>::default(), closed: <_>::default() };
+        let volumes = Self {
+            mount_points: MountPoints::new(data_dir),
+            node: Arc::new(node),
+            workers: <_>::default(),
+            closed: <_>::default(),
+        };
         volumes.scan();
         Ok(volumes)
     }

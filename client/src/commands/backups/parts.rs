@@ -83,7 +83,7 @@ pub(super) async fn skip(client: &Client, args: &PartArgs) -> Result<u8> {
         note!("the apps of {} no longer wait for its data", view.item);
         if let Some(host) = view.item.path().filter(|_| view.project.is_some()) {
             note!(
-                "note: if {} is a new node, bind the path there with `bramble compose up -d`",
+                "note: if {} is a new node and the Compose file has a relative path to it, bind the path with `bramble compose up -d`",
                 host.node
             );
         }

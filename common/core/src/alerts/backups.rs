@@ -1,7 +1,9 @@
 //! The alerts about scheduled backups.
 
 use super::{Alert, AlertKind, AlertSubject};
-use crate::model::{DataItem, HostDirectory, Offer, SkippedPath, State, Time};
+use crate::model::{
+    DataItem, HostDirectory, Offer, SkippedPath, State, TaskState, Time, missing_path_message,
+};
 use crate::remedy::{Operation, Remedy};
 
 pub(super) fn alert(state: &State, now: Time) -> Option<Alert> {
@@ -73,6 +75,28 @@ pub(super) fn awaited_paths(state: &State, offers: &[Offer]) -> impl Iterator<It
             format!("{item} waits for its data from a backup"),
             namesake_remedy(state, offers, path).unwrap_or_else(|| restore_remedy(state, &item)),
         )
+    })
+}
+
+/// Returns an alert for each app whose task waits on its node for a host path.
+pub(super) fn missing_paths(state: &State) -> impl Iterator<Item = Alert> {
+    state.instances.unsettled().filter_map(|instance| {
+        let task = instance.task.as_ref().filter(|task| task.state == TaskState::Staging)?;
+        let app = &state.apps.get(&instance.app_id)?.app;
+        let required = state.required_host_paths(app, &task.host);
+        let mut paths = app.host_paths().chain(required.iter().map(String::as_str));
+        let path = paths.find(|path| task.message == missing_path_message(path))?;
+        let directory =
+            HostDirectory { node: task.host.clone(), path: path.trim_end_matches('/').into() };
+        let is_item = state.written_host_directories().contains_key(&directory);
+        let item = DataItem::Path(directory);
+        let remedy = if is_item {
+            Remedy::outside("mount its disk").and(restore_remedy(state, &item))
+        } else {
+            Remedy::outside("mount its disk, or create it on that node")
+        };
+        let what = format!("it waits for {item}, which is missing");
+        Some(AlertSubject::App(app.id.clone()).alert(AlertKind::PathMissing, what, remedy))
     })
 }
 

@@ -158,6 +158,8 @@ alert_kinds! {
     AppDegraded: "app-degraded", Workload, Long;
     /// No node has had capacity for an app for 10 seconds, or a secret is missing.
     AppPending: "app-waits", Workload, Short;
+    /// An app waits for a [host path](backups.md#host-paths) that is missing on its node.
+    PathMissing: "path-missing", Cluster, Short;
     /// A [canary or blue/green deployment](../guides/deployments.md#canary-deployments) is waiting
     /// for `promote` or `withdraw`.
     AwaitingPromotion: "waits-for-you", Workload, Short;

@@ -159,6 +159,7 @@ pub fn derived_alerts(state: &State, offers: &[Offer], now: Moment) -> Vec<Alert
     alerts.extend(routes::alerts(state, now.cluster_time));
     alerts.extend(backups::alert(state, now.date));
     alerts.extend(backups::undecided_paths(state));
+    alerts.extend(backups::missing_paths(state));
     alerts.extend(backups::awaited_paths(state, offers));
     alerts.extend(tokens::alerts(state, now));
     alerts

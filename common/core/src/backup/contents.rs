@@ -149,6 +149,12 @@ pub fn paths_to_survey(state: &State, options: &BackupOptions) -> Vec<(AgentId, 
         .collect()
 }
 
+fn is_used(state: &State, directory: &HostDirectory) -> bool {
+    let apps = state.apps.values().filter(|record| record.app.is_confined_to(&directory.node));
+    let mut paths = apps.flat_map(|record| &record.used_host_paths);
+    paths.any(|path| Path::new(path) == Path::new(&directory.path))
+}
+
 /// Explains why a backup leaves out a host path that holds data.
 fn omission(
     state: &State,
@@ -170,6 +176,8 @@ fn omission(
         Some("whose node has not been upgraded")
     } else {
         match state.skipped_path(directory)? {
+            // The copy fails, so that the backup does not count as complete.
+            SkippedPath::Missing if is_used(state, directory) => None,
             SkippedPath::Missing => Some("which does not exist"),
             SkippedPath::Large if !options.includes(directory) => {
                 Some("which has more than 10 GB. Name it with --host-dir, or with --exclude")

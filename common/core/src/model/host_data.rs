@@ -34,9 +34,16 @@ pub struct HostItem {
     pub project: Option<GroupId>,
 }
 
-fn is_system_path(path: &str) -> bool {
+/// The progress that a task reports while it waits for a host path.
+pub fn missing_path_message(path: &str) -> String {
+    format!("waiting: {path} does not exist, or its disk is not mounted")
+}
+
+/// Whether a path belongs to the host's system or to the task's sandbox, and so holds no data.
+pub fn is_system_path(path: &str) -> bool {
+    let path = path.trim_end_matches('/');
     let is_below = |directory: &&str| Path::new(path).starts_with(directory);
-    path.is_empty() || is_time_zone_path(path) || SYSTEM_DIRECTORIES.iter().any(is_below)
+    !path.starts_with('/') || is_time_zone_path(path) || SYSTEM_DIRECTORIES.iter().any(is_below)
 }
 
 impl App {
@@ -58,8 +65,7 @@ impl App {
 
     fn may_hold_data(&self, host_path: &str) -> bool {
         let stateless = self.policy().stateless_paths();
-        host_path.starts_with('/')
-            && !is_system_path(host_path.trim_end_matches('/'))
+        !is_system_path(host_path)
             && !stateless.iter().any(|parent| Path::new(host_path).starts_with(parent))
     }
 
@@ -77,6 +83,30 @@ impl State {
         let record = self.apps.get(&app.id);
         paths.retain(|path| record.is_some_and(|record| record.used_host_paths.contains(*path)));
         paths
+    }
+
+    /// Returns the paths that must exist before `app` starts on a node, because they have held data:
+    /// its own, and those of other apps and of backups that it would create.
+    pub fn required_host_paths(&self, app: &App, node: &str) -> BTreeSet<String> {
+        let own = Vec::from_iter(app.host_paths().filter(|path| app.may_hold_data(path)));
+        if own.is_empty() {
+            return BTreeSet::new();
+        }
+        let users = self
+            .apps
+            .values()
+            .filter(|record| !record.used_host_paths.is_empty() && record.app.is_confined_to(node));
+        let used = users.flat_map(|record| self.used_host_paths(&record.app));
+        let saved = self
+            .backup_items
+            .iter()
+            .filter(|(_, record)| record.saved_at().is_some() && record.project.is_some());
+        let saved =
+            saved.filter_map(|(item, _)| item.path()).filter(|directory| directory.node == node);
+        used.chain(saved.map(|directory| directory.path.as_str()))
+            .filter(|path| own.iter().any(|own| Path::new(own).starts_with(path)))
+            .map(String::from)
+            .collect()
     }
 
     /// Returns the apps whose running tasks have host paths that are not recorded as used yet, each

@@ -32,7 +32,9 @@ fn subject(kind: AlertKind) -> AlertSubject {
         ) => AlertSubject::Volume("db".into()),
         (AlertKind::ImageSingleCopy, _) => AlertSubject::Image("docker.io/library/db:1".into()),
         (AlertKind::JobFailed | AlertKind::JobPending, _) => AlertSubject::Job(JobName::new("etl")),
-        (_, AlertScope::Workload) => AlertSubject::App(AppId::new("/shop/web")),
+        (AlertKind::PathMissing, _) | (_, AlertScope::Workload) => {
+            AlertSubject::App(AppId::new("/shop/web"))
+        }
         (_, AlertScope::Cluster) => {
             AlertSubject::Node { id: AgentId::new(AGENT), name: "node1".into() }
         }
