@@ -57,8 +57,7 @@ pub(super) fn change(state: &mut State, change: &BackupChange) -> Result<Vec<Eve
         }
         BackupChange::Release(item) => release(state, item),
         BackupChange::ReplaceNode { old, old_id, new, outdated, host_items } => {
-            lost_node::await_host_items(state, old, host_items);
-            return lost_node::replace(state, (old, old_id.as_ref()), new, outdated);
+            return lost_node::replace(state, (old, old_id.as_ref()), new, outdated, host_items);
         }
     }
     Ok(Vec::new())

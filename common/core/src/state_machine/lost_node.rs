@@ -71,7 +71,7 @@ pub(super) fn remove_namesake(state: &mut State, leaving: &AgentId) {
 }
 
 /// Marks the host paths of a lost node that have no record yet.
-pub(super) fn await_host_items(state: &mut State, node: &str, items: &[HostItem]) {
+fn await_host_items(state: &mut State, node: &str, items: &[HostItem]) {
     for HostItem { item, project } in items {
         if !state.backup_items.contains_key(item) {
             let record = ItemRecord { project: project.clone(), ..<_>::default() };
@@ -146,6 +146,7 @@ pub(super) fn replace(
     (old, old_id): (&str, Option<&AgentId>),
     new_id: &AgentId,
     outdated: &[VolumeId],
+    host_items: &[HostItem],
 ) -> Result<Vec<Event>, Rejection> {
     let new = state
         .agents
@@ -165,6 +166,7 @@ pub(super) fn replace(
             state.agent_settings.entry(new_id.clone()).or_insert(settings);
         }
     }
+    await_host_items(state, old, host_items);
     if old != new {
         await_paths(state, old, Awaited::All);
         rename(state, old, &new);
