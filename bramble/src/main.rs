@@ -141,6 +141,9 @@ struct UninstallArgs {
     /// Keep the data directory, so `bramble up` restarts the same node
     #[arg(long)]
     keep_data: bool,
+    /// Also delete the node's volumes
+    #[arg(long, conflicts_with = "keep_data")]
+    delete_volumes: bool,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -239,7 +242,11 @@ fn run(cli: Cli) -> Result<u8> {
         Command::Uninstall(args) => {
             let Some(config) = node_config(&args.node, &global)? else { return Ok(0) };
             config.mention_trial_node("uninstall")?;
-            let options = node::UninstallOptions { yes: args.yes, keep_data: args.keep_data };
+            let options = node::UninstallOptions {
+                yes: args.yes,
+                keep_data: args.keep_data,
+                delete_volumes: args.delete_volumes,
+            };
             block_on(node::uninstall(config, options, global.json))
         }
         Command::CheckKernel(args) => {

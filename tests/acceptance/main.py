@@ -15,6 +15,7 @@ import clock
 import cloud_init
 import compose
 import hardware
+import host_data
 import image
 import in_docker
 import lab
@@ -33,6 +34,7 @@ JOURNEYS = {
     "image": image.run,
     "clock": clock.run,
     "hardware": hardware.run,
+    "host-data": host_data.run,
     "system": system.run,
     "checklist": checklist.run,
     # Playwright is installed only for these two journeys.

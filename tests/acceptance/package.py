@@ -235,6 +235,19 @@ def remove_and_purge(host):
     step("remove keeps the data; purge deletes it, but not a mounted disk")
 
 
+def check_hidden_token(host, token):
+    """Stops the installer at its first download, and reads the process list as a local user would."""
+    stall = "#!/bin/sh\ncat /proc/[0-9]*/cmdline | tr '\\0' ' ' > /root/processes\nexit 1\n"
+    host.ssh(f"mkdir -p /root/stall && cd /root/stall && curl -fsS -O {network.WEB}/install.sh"
+             " && cat > curl && chmod +x curl", stdin=stall)
+    # The token arrives on standard input, so that the test's own shell does not have it as an argument.
+    host.try_ssh("cd /root/stall && read -r token && PATH=$PWD:$PATH"
+                 f' sh install.sh --from {network.WEB} --binary --token "$token"', stdin=token + "\n")
+    processes = host.ssh("cat /root/processes && rm -r /root/processes /root/stall")
+    assert f"--token {'x' * len(token)}" in processes and token not in processes, processes
+    step("install.sh hides the token from the process list")
+
+
 def join_with_binary(host):
     """Installs the static binary with a token for a master that runs outside the VM."""
     work = host.lan.work
@@ -242,6 +255,7 @@ def join_with_binary(host):
     with open(work / "master.log", "w") as log:
         subprocess.Popen([*master.command, "master", "--data-dir", work / "master"], stdout=log, stderr=log)
     token = until("a token", lambda: master.attempt("token").stdout.strip())
+    check_hidden_token(host, token)
     host.ssh(f"{INSTALL} --binary --token {token} --join files.test:7443")
     until("the new node", lambda: json.dumps(master.json("node", "resources")),
           lambda text: '"debian"' in text)

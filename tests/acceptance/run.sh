@@ -18,7 +18,7 @@ PYTHONPATH+=:$PWD/tests/e2e/conformance/page:$results/page
 journey_seconds_max=3600
 journeys=("$@")
 usual=(compose image clock hardware system checklist browser network volumes backup package package-docker
-    cloud-init lost-node in-docker lab slow windows arm arm-hosts arm-2038)
+    cloud-init lost-node host-data in-docker lab slow windows arm arm-hosts arm-2038)
 [[ $# -gt 0 ]] || journeys=("${usual[@]}")
 
 fail() {
@@ -48,12 +48,12 @@ prepare() {
         tests/e2e/conformance/install.sh page "$results"
         ;;
     volumes) cross/prerequisites.sh file-servers ;;
-    backup | lost-node)
+    backup | lost-node | host-data)
         cross/prerequisites.sh test-full
         # Debian 12's rclone has no S3 server.
         tests/e2e/conformance/install.sh rclone "$results"
         tests/e2e/conformance/install.sh restic "$results"
-        [[ $1 == backup ]] || tests/e2e/conformance/install.sh page "$results"
+        [[ $1 != lost-node ]] || tests/e2e/conformance/install.sh page "$results"
         ;;
     lab) cross/prerequisites.sh lab ;;
     windows) cross/prerequisites.sh wine ;;
@@ -77,7 +77,7 @@ prepare() {
         ;;
     esac
     case $1 in
-    image | clock | volumes | backup | lost-node | slow | browser) python3 tests/acceptance/release.py x86 ;;
+    image | clock | volumes | backup | lost-node | host-data | slow | browser) python3 tests/acceptance/release.py x86 ;;
     arm) python3 tests/acceptance/release.py pi ;;
     esac
     export PREVIOUS

@@ -409,6 +409,7 @@ impl Agent {
         let _ = streams.endpoint.set(endpoint.clone());
         let session_context = SessionContext {
             start: start.into(),
+            disk: <_>::default(),
             agent,
             hardware,
             reconciling,

@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
 
+pub(crate) const FILE: &str = "access.json";
+
 /// Stored, so that tasks also start after a boot without masters.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -19,6 +21,9 @@ struct Grants {
     cluster: NodeSettings,
     /// By group, then by path as the apps name it.
     binds: BTreeMap<String, BTreeMap<String, Bind>>,
+    /// The binds of the groups that are down. Backups and restores may use them, but no task.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    dormant: BTreeMap<String, BTreeMap<String, Bind>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -26,6 +31,12 @@ struct Bind {
     /// The path without symlinks when root bound it. A task that can write to a parent must not redirect it.
     target: PathBuf,
     writable: bool,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Purpose {
+    Task,
+    Backup,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -40,7 +51,7 @@ pub struct HostAccess {
 impl HostAccess {
     /// Reads the grants in `directory`. A damaged file grants nothing.
     pub(crate) fn open(directory: &Path, own: NodeSettings) -> Self {
-        let file = directory.join("access.json");
+        let file = directory.join(FILE);
         let grants =
             std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         Self {
@@ -83,6 +94,11 @@ impl HostAccess {
         self.received.send_replace(Some(settings));
     }
 
+    /// Withdraws everything that an earlier cluster was granted.
+    pub(crate) async fn clear(&self) -> io::Result<()> {
+        self.change(|grants| *grants = Grants::default()).await
+    }
+
     /// Replaces the paths that a group's apps may mount.
     ///
     /// # Errors
@@ -96,11 +112,15 @@ impl HostAccess {
         }
         self.change(|grants| {
             let earlier = grants.binds.remove(&group).unwrap_or_default();
-            for (path, bind) in earlier.into_iter().filter(|(path, _)| request.keep.contains(path))
-            {
-                binds.entry(path).or_insert(bind);
+            for (path, bind) in earlier.iter().filter(|(path, _)| request.keep.contains(path)) {
+                binds.entry(path.clone()).or_insert_with(|| bind.clone());
             }
-            grants.binds.extend((!binds.is_empty()).then_some((group, binds)));
+            if !binds.is_empty() {
+                grants.dormant.remove(&group);
+                grants.binds.insert(group, binds);
+            } else if !earlier.is_empty() {
+                grants.dormant.insert(group, earlier);
+            }
         })
         .await
     }
@@ -109,21 +129,21 @@ impl HostAccess {
     /// because a user who can start one can also change every app.
     pub(crate) fn bound_path(&self, app: &AppId, path: &str, writable: bool) -> Option<PathBuf> {
         let group = app.as_str().rsplit_once('/').map(|(group, _)| group);
-        self.permitted(path, |owner, bind| {
+        self.permitted(path, Purpose::Task, |owner, bind| {
             (app.owner().is_job() || Some(owner) == group) && (bind.writable || !writable)
         })
     }
 
     /// Returns whether backups may read a path.
     pub(crate) fn may_copy(&self, path: &str) -> bool {
-        self.permitted(path, |_, _| true).is_some()
+        self.permitted(path, Purpose::Backup, |_, _| true).is_some()
     }
 
     /// Returns whether a restore may replace a path. `was_bound` says that root had bound it when it was saved. An
     /// administrator could allow all host volumes instead, so only the node's own setting rules that out.
     pub(crate) fn may_restore(&self, path: &str, was_bound: bool) -> bool {
         if self.own.allow_host_volumes == Some(false) {
-            return self.permitted(path, |_, bind| bind.writable).is_some();
+            return self.permitted(path, Purpose::Backup, |_, bind| bind.writable).is_some();
         }
         // A bound path that is not permitted has been redirected by a symlink.
         self.may_copy(path)
@@ -136,7 +156,7 @@ impl HostAccess {
 
     pub(crate) fn grants_below(&self, parent: &str) -> Vec<PathGrant> {
         let grants = self.grants.lock();
-        let all = grants.binds.iter().flat_map(|(group, binds)| {
+        let all = grants.binds.iter().chain(&grants.dormant).flat_map(|(group, binds)| {
             binds.iter().map(|(path, bind)| PathGrant {
                 group: group.clone(),
                 path: path.clone(),
@@ -166,7 +186,12 @@ impl HostAccess {
         .await
     }
 
-    fn permitted(&self, path: &str, applies: impl Fn(&str, &Bind) -> bool) -> Option<PathBuf> {
+    fn permitted(
+        &self,
+        path: &str,
+        purpose: Purpose,
+        applies: impl Fn(&str, &Bind) -> bool,
+    ) -> Option<PathBuf> {
         if self.allows(Permission::HostVolumes) {
             return Some(path.into());
         }
@@ -174,7 +199,9 @@ impl HostAccess {
         let matches = |(group, binds): (&String, &BTreeMap<String, Bind>)| {
             binds.get(path).is_some_and(|bind| bind.target == target && applies(group, bind))
         };
-        let is_bound = self.grants.lock().binds.iter().any(matches);
+        let grants = self.grants.lock();
+        let is_bound = grants.binds.iter().any(matches)
+            || (purpose == Purpose::Backup && grants.dormant.iter().any(matches));
         is_bound.then_some(target)
     }
 
@@ -244,6 +271,10 @@ mod tests {
         assert!(!permits("/shop/db", &path, true));
         assert!(!permits("/blog/db", &path, false));
         assert!(!permits("/shop/db", &format!("{path}/inner"), false));
+        access.bind("/shop".into(), BindRequest::default()).await.unwrap();
+        assert!(!permits("/shop/db", &path, false) && access.may_copy(&path));
+        let paths = vec![BoundPath { path: path.clone(), writable: false }];
+        access.bind("/shop".into(), BindRequest { paths, keep: vec![] }).await.unwrap();
         std::fs::remove_dir_all(&path).unwrap();
         std::os::unix::fs::symlink("/etc", &path).unwrap();
         assert!(!permits("/shop/db", &path, false));

@@ -25,6 +25,9 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 /// Number of passes between the costly checks: Wi-Fi, which spawns a process, and old sandboxes.
 const SLOW_PASSES: u64 = 12;
+/// The pause after a measurement of plain volumes is this many times as long as the measurement.
+const SIZE_PAUSE_FACTOR: u32 = 1000;
+const SIZE_PAUSE_MAX: Duration = Duration::from_secs(6 * 60 * 60);
 /// `iw` is looked up in PATH first, then in the directories that a PATH without sbin lacks.
 const IW_PROGRAMS: [&str; 3] = ["iw", "/usr/sbin/iw", "/sbin/iw"];
 
@@ -48,7 +51,37 @@ pub(crate) struct HostMonitor {
 impl HostMonitor {
     /// Runs until dropped.
     pub async fn run(self) {
-        tokio::join!(self.runtime.follow_resolv_conf(), self.check_host(), self.repair_network());
+        let oversized = watch::Sender::default();
+        tokio::join!(
+            self.runtime.follow_resolv_conf(),
+            self.check_host(&oversized),
+            self.measure_volumes(&oversized),
+            self.repair_network()
+        );
+    }
+
+    /// Nothing enforces the size of a plain volume.
+    async fn measure_volumes(&self, oversized: &watch::Sender<Vec<HostAlert>>) {
+        let alert = |(id, size_bytes): (bramble_core::model::VolumeId, u64)| {
+            let name = id.original_name().unwrap_or(id.as_str());
+            let size = bramble_core::units::format_size(size_bytes);
+            let detail = format!(
+                "volume {name} has outgrown its size of {size}. Delete files, or raise the size"
+            );
+            HostAlert { kind: HostAlertKind::VolumeFailed, detail, command: String::new() }
+        };
+        let mut pause = INTERVAL;
+        loop {
+            sleep(pause).await;
+            let volumes = self.volumes.clone();
+            let measure = move || {
+                let began = std::time::Instant::now();
+                (volumes.oversized(), began.elapsed())
+            };
+            let (found, took) = tokio::task::spawn_blocking(measure).await.unwrap_or_default();
+            oversized.send_replace(found.into_iter().map(alert).collect());
+            pause = (took * SIZE_PAUSE_FACTOR).clamp(INTERVAL, SIZE_PAUSE_MAX);
+        }
     }
 
     async fn repair_network(&self) {
@@ -104,7 +137,7 @@ impl HostMonitor {
             .collect()
     }
 
-    async fn check_host(&self) {
+    async fn check_host(&self, oversized: &watch::Sender<Vec<HostAlert>>) {
         let mut configuration = Vec::new();
         let mut reported = Vec::new();
         let disk = pressure::describe_disk(&self.sysfs, &self.data_dir);
@@ -128,6 +161,7 @@ impl HostMonitor {
             });
             alerts.extend(of_gateway.into_iter().chain(configuration.iter().cloned()));
             alerts.extend(self.storage_alerts().await);
+            alerts.extend(oversized.borrow().iter().cloned());
             alerts.extend(crate::hardware::space_alerts(&self.data_dir, &self.run_dir));
             alerts.extend(self.memory_alert().await);
             let reading = pressure::read();

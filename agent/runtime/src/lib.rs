@@ -13,6 +13,7 @@ mod clock_sync;
 pub mod config;
 pub mod container_check;
 mod disk_bound;
+pub mod disk_identity;
 pub mod driver;
 pub mod executor;
 pub mod fetch;

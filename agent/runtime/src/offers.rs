@@ -35,6 +35,7 @@ pub(crate) struct Offers {
     /// Service ports in use by other processes.
     occupied_services: Vec<u16>,
     tunnels: TunnelReport,
+    addresses: BTreeSet<std::net::Ipv4Addr>,
     last_sent: Option<Offer>,
     number: u64,
 }
@@ -46,6 +47,7 @@ impl Offers {
         let occupied_services = Vec::new();
         Self {
             agent,
+            addresses: BTreeSet::new(),
             withheld,
             occupied,
             hardware,
@@ -87,6 +89,12 @@ impl Offers {
         }
     }
 
+    pub(crate) fn scan_addresses(&mut self) {
+        let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
+        self.addresses =
+            interfaces.filter_map(|it| Some(it.address?.as_sockaddr_in()?.ip())).collect();
+    }
+
     /// Returns an offer for the current state, or `None` if it is unchanged since the last offer.
     pub(crate) fn next(&mut self, allocated: &Allocated) -> Option<Offer> {
         let ports = self.free_ports(allocated);
@@ -109,6 +117,7 @@ impl Offers {
             api_port: self.withheld.api_port,
             tunnels: self.tunnels.clone(),
         };
+        offer.vitals.addresses.extend(&self.addresses);
         offer.vitals.trial = self.withheld.isolation == Isolation::None;
         offer.mark_devices(&allocated.devices, true);
         if self.last_sent.as_ref() == Some(&offer) {

@@ -12,6 +12,8 @@ pub mod simulated;
 mod status_reporter;
 mod volume_reporter;
 
+use crate::disk_bound;
+use crate::disk_identity::{self, DiskIdentity};
 use crate::gateway::Gateway;
 use crate::hardware::Hardware;
 use crate::offers::Withheld;
@@ -103,6 +105,24 @@ pub(crate) struct SessionContext {
     pub gateway: Gateway,
     /// Set until a leader has been notified of it.
     pub start: parking_lot::Mutex<Option<bramble_protocol::journal::NodeStart>>,
+    /// Set in the first session, when the node's cluster is known.
+    pub disk: tokio::sync::OnceCell<Option<DiskIdentity>>,
+}
+
+async fn start_disk(endpoint: &Endpoint, streams: &Streams) -> Option<DiskIdentity> {
+    let cluster = bramble_net::cluster_id_of(&endpoint.identity()?.ca).ok()?;
+    let started = async {
+        let data_dir = &streams.meter.data_dir;
+        // The permissions go first, so that a power cut cannot leave them to the new cluster.
+        if disk_bound::call(|| disk_identity::is_of_other_cluster(data_dir, &cluster)) {
+            streams.access.clear().await?;
+        }
+        disk_bound::call(|| DiskIdentity::start(data_dir, &cluster))
+    };
+    let started = started.await;
+    started
+        .inspect_err(|error| tracing::warn!(%error, "failed to store the identity of the disk"))
+        .ok()
 }
 
 /// The master to dial first, and how long to wait before dialing the others.
@@ -277,6 +297,8 @@ async fn session(
     agent.tunnel = Some(session_context.gateway.tunnel_endpoint().await);
     agent.storage = Some(session_context.streams.volumes.support());
     agent.registry_logins = session_context.streams.images.registry_logins();
+    let disk =
+        session_context.disk.get_or_init(|| start_disk(endpoint, &session_context.streams)).await;
     let opened = connection.0.open_bi().await.map_err(SessionError::Open);
     let (mut send, mut receive) = opened.map_err(classify_error)?;
     let generation = session_context.reconciling.allocated.borrow().generation;
@@ -285,13 +307,16 @@ async fn session(
         &agent,
         (endpoint.incarnation(), Some(&session_context.gateway)),
         generation,
-        start,
+        (start, disk.as_ref().map(DiskIdentity::stamp)),
         &mut send,
         &mut receive,
     )
     .await;
     handshake_result.map_err(classify_error)?;
     *welcomed = true;
+    if let Some(disk) = disk.clone() {
+        tokio::task::spawn_blocking(move || disk.mark_reported());
+    }
     *session_context.start.lock() = None;
     // Another link of this node may have learned of a removal that is newer than this welcome.
     let is_new = dismissal.has_changed().unwrap_or(false);

@@ -234,6 +234,7 @@ impl Streams {
                 write_frame(send, &StreamReply::Ready).await?;
                 Ok(write_frame(send, &images).await?)
             }
+            StreamRequest::FreeSpace { path } => self.serve_free_space(path, send).await,
             StreamRequest::ListVolumes => {
                 let volumes = self.volumes.clone();
                 let listing = tokio::task::spawn_blocking(move || volumes.list()).await;

@@ -385,6 +385,11 @@ impl Master {
         peer.is_master() && matches!(role, Some(NodeRole::Full | NodeRole::Master))
     }
 
+    pub fn is_unconfirmed(&self, link: &Link) -> bool {
+        let is_unconfirmed = |id| self.peer_server.store.read(|state| state.is_unconfirmed(&id));
+        link.peer.as_ref().is_some_and(|peer| is_unconfirmed(peer.node_id.agent()))
+    }
+
     /// Dispatches an incoming link to the handler for its protocol.
     pub async fn handle_link(&self, link: Link) {
         if !self.authorize(&link) {

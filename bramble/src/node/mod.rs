@@ -372,6 +372,9 @@ async fn accept_links(endpoint: Arc<Endpoint>, directory: Arc<Directory>, compon
             (_, Alpn::Join) if is_trial => {
                 link.connection.close(1u32.into(), b"a trial node cannot be joined")
             }
+            (Some(master), Alpn::Peer) if master.is_unconfirmed(&link) => {
+                link.connection.close(1u32.into(), b"the restore has not been confirmed")
+            }
             (_, Alpn::Peer) if is_removed(&directory, &link) => {
                 link.connection.close(1u32.into(), CloseReason::Removed.reason().as_bytes());
             }

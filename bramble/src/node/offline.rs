@@ -6,7 +6,7 @@ use crate::config::NodeConfig;
 use anyhow::{Context, Result, bail, ensure};
 use bramble_client::api::{Client, Target};
 use bramble_client::commands::passphrase;
-use bramble_client::commands::restore::RestoreArgs;
+use bramble_client::commands::restore::{RestoreArgs, describe_access};
 use bramble_client::output::{print, print_json};
 use bramble_core::model::{NodeId, Time};
 use bramble_io::backup::{BACKUP_BYTES_MAX, is_sealed, open};
@@ -65,7 +65,9 @@ pub async fn restore(config: NodeConfig, options: RestoreArgs, as_json: bool) ->
         None => (directories::claim_data(data_dir)?, false),
     };
     let (created_at, now) = (timestamp::format(backup.created_at), WallClock::default().now());
-    let restored = backup::restore(data_dir, &config.name, backup, now).await;
+    // A master's own automatic backup is at most minutes old.
+    let is_confirmed = options.confirm || options.path.is_none();
+    let restored = backup::restore(data_dir, &config.name, backup, now, is_confirmed).await;
     let restored = restored.with_context(|| match damaged {
         Some(_) => "nothing was restored".into(),
         None => format!("restore is incomplete; empty {} before retrying", data_dir.display()),
@@ -75,6 +77,7 @@ pub async fn restore(config: NodeConfig, options: RestoreArgs, as_json: bool) ->
             "cluster": restored.cluster_id, "node": restored.node, "madeAt": created_at,
             "removed": masters_json(&restored.removed), "agents": restored.agents,
             "apps": restored.apps, "secrets": restored.secrets,
+            "access": restored.access, "confirmed": is_confirmed,
         }))?;
         return Ok(0);
     }
@@ -82,10 +85,7 @@ pub async fn restore(config: NodeConfig, options: RestoreArgs, as_json: bool) ->
         "{} is now the only master of cluster {}, as of {created_at}: {} apps, {} secrets\n",
         restored.name, restored.cluster_id, restored.apps, restored.secrets
     );
-    text.push_str(
-        "nodes, users and tokens that were removed since then have access again. Remove them again, \
-         and repeat any `bramble node rm --lost`\n",
-    );
+    text.push_str(&describe_access(&restored.access, is_confirmed));
     if !restored.agents.is_empty() {
         text.push_str(&agents_notice(&restored.agents));
     }
@@ -235,9 +235,8 @@ fn removed_masters_notice(removed: &[(NodeId, String)]) -> String {
     }
     let names: Vec<&str> = removed.iter().map(|(_, name)| name.as_str()).collect();
     format!(
-        "removed masters: {}\nrun `bramble down` and `bramble reset-identity` on each before it rejoins, which keeps its \
-         volumes. If `bramble status` then lists its name twice, remove the unreachable node with \
-         `bramble node rm ID`. Never start one with its old identity while this cluster exists\nthe next start rotates the CA, the data key \
+        "removed masters: {}\nrun `bramble down` and `bramble reset-identity` on each, and rejoin it under its name, which keeps its \
+         data. Never start one with its old identity while this cluster exists\nthe next start rotates the CA, the data key \
          and the join token. If a master or its disk may be in other hands, then run `bramble node rm NAME --lost`\n",
         names.join(", ")
     )

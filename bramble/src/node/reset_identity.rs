@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 
 /// Marker file in the identity directory, written when another host uses the same key.
 const CLONED_FILE: &str = "cloned";
-/// The directories that are specific to one node in one cluster. Images, fetched files and volumes
-/// are stored elsewhere and are preserved.
-const IDENTITY_DIRS: [&str; 3] = ["identity", "master", "agent"];
+/// The directories that are specific to one node in one cluster, besides the agent's. Images, fetched files and
+/// volumes are stored elsewhere and are preserved.
+const IDENTITY_DIRS: [&str; 2] = ["identity", "master"];
 
 #[derive(Args, Debug)]
 pub struct ResetArgs {
@@ -78,6 +78,8 @@ pub async fn run(config: NodeConfig, yes: bool) -> Result<u8> {
         );
     }
     let stopped = stop_tasks(&config).await?;
+    bramble_agent::disk_identity::reset(&config.data_dir, marker_path(&config.data_dir).exists())
+        .context("failed to remove the agent's state")?;
     for name in IDENTITY_DIRS {
         let path = config.data_dir.join(name);
         match std::fs::remove_dir_all(&path) {
@@ -91,8 +93,7 @@ pub async fn run(config: NodeConfig, yes: bool) -> Result<u8> {
     print(&format!(
         "stopped {stopped} tasks and reset the node's identity. To join a cluster, run \
          `bramble up --token TOKEN`, or `bramble agent --token TOKEN` for an agent\n\
-         if the cluster still lists this node, remove that entry only after the node has rejoined, so that \
-         it keeps its volumes. Projects that bind its paths need `bramble compose up -d` again\n"
+         if it rejoins its cluster under the same name, it continues with its data\n"
     ))?;
     Ok(0)
 }

@@ -41,6 +41,7 @@ const PROTECTED_DIRS: [&str; 12] = [
 pub struct UninstallOptions {
     pub yes: bool,
     pub keep_data: bool,
+    pub delete_volumes: bool,
 }
 
 /// The items that were removed or left in place, for the final report.
@@ -66,6 +67,15 @@ pub async fn run(config: NodeConfig, options: UninstallOptions, as_json: bool) -
             &[]
         };
         check_mounts(directory, own_mounts)?;
+    }
+    let volumes = stored_volumes(&config.data_dir);
+    if !volumes.is_empty() && !options.keep_data && !options.delete_volumes {
+        let names = volumes.iter().map(|id| id.original_name().unwrap_or(id.as_str()));
+        bail!(
+            "nothing was removed. These volumes would be lost, unless they have a replica or a backup: {}. \
+             Add --delete-volumes, or --keep-data",
+            Vec::from_iter(names).join(", ")
+        );
     }
     if !options.yes && !confirm(&config, options).await? {
         bail!("nothing was removed");
@@ -180,18 +190,10 @@ async fn confirm(config: &NodeConfig, options: UninstallOptions) -> Result<bool>
             config.data_dir.display()
         )
     } else {
-        let volumes = stored_volumes(&config.data_dir);
-        let names = volumes.iter().map(|id| id.original_name().unwrap_or(id.as_str()));
-        let list = match Vec::from_iter(names).join(", ") {
-            names if names.is_empty() => String::new(),
-            names => format!(
-                "\nThese volumes are lost, unless they have a replica or a backup: {names}."
-            ),
-        };
         format!(
             "{} will be deleted, including this node's Raft log, keys, images and all volume \
          data. If this is the only master and you have no backup, the cluster's \
-         definitions and secrets are permanently lost.{list}",
+         definitions and secrets are permanently lost.",
             config.data_dir.display()
         )
     };

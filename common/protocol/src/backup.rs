@@ -3,7 +3,7 @@
 use crate::codec::octets;
 use crate::secret::Secret;
 use bramble_core::backup::CopyMethod;
-use bramble_core::model::{DataItem, HostDirectory, PathGrant, Time};
+use bramble_core::model::{DataItem, HostDirectory, PathGrant, StoredCopy, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -97,12 +97,22 @@ pub enum PathStep {
     Activate,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FreeSpace {
+    /// Identifies the file system.
+    pub device: u64,
+    pub free_bytes: u64,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PathStatus {
     /// Why the node would not restore the path.
     pub refusal: Option<String>,
     pub is_vacant: bool,
     pub is_mount_point: bool,
+    /// See [`bramble_core::model::SkippedPath::NotData`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_not_data: bool,
     pub grants: Vec<PathGrant>,
 }
 
@@ -180,6 +190,9 @@ pub struct StoredBackup {
     pub snapshot: String,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
+    /// A verification has found damage in the repository. Backups share their data, so any may be affected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub damaged: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub items: Vec<BackupItem>,
     /// The items that it has failed to save.
@@ -203,6 +216,12 @@ impl BackupItem {
             project: None,
             grants: Vec::new(),
         }
+    }
+
+    /// Returns `None` for an item in a directory.
+    pub fn stored_copy(&self) -> Option<StoredCopy> {
+        let (snapshot, path) = (self.snapshot.clone()?, self.path.clone());
+        Some(StoredCopy { snapshot, path, is_archive: self.is_archive })
     }
 
     /// Returns `None` for an image.

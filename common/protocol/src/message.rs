@@ -64,6 +64,8 @@ pub enum ToMaster {
         /// Set for the first session of a node without a master, which has no journal.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         start: Option<crate::journal::NodeStart>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        disk: Option<bramble_core::model::DiskStamp>,
     },
     /// The number of the service table that the gateway is using to route connections.
     #[serde(rename = "Serves")]
@@ -441,6 +443,8 @@ pub enum StreamRequest {
     ListImages,
     /// The reply is followed by one `Vec<VolumeSummary>` frame.
     ListVolumes,
+    /// The reply is followed by a [`crate::backup::FreeSpace`] frame, for a host path or else for the volumes.
+    FreeSpace { path: Option<String> },
     /// Checks whether another node is reachable. The reply is followed by one `NodeProbeResult`
     /// frame.
     Probe(NodeObservation),

@@ -262,7 +262,7 @@ pub fn new_watch(leader: &Leader) -> UpdateWatch {
     }
 }
 
-/// Snapshots the replicated volumes of an app, records the update, and returns the change that starts it.
+/// Snapshots the replicated volumes of an app and its project, records the update, and returns the change that starts it.
 /// `updated` is the current version with other digests.
 pub async fn prepare(
     leader: &Leader,
@@ -313,14 +313,24 @@ pub async fn record(leader: &Leader, id: &AppId, updates: ImageUpdates) -> Resul
     Ok(())
 }
 
-/// Returns the name, ID and owner of each volume with snapshots that the app writes.
+/// Returns the name, ID and owner of each volume with snapshots that the app or another service of its project writes.
+/// A migration changes the database of another service.
 fn replicated_volumes(state: &State, app: &App) -> Vec<(String, VolumeId, AgentId)> {
+    let services = state.project_of(&app.id).into_iter().flat_map(|it| it.spec.services.keys());
+    let services = services.filter(|id| **id != app.id).filter_map(|id| state.apps.get(id));
+    let mut others =
+        Vec::from_iter(services.flat_map(|record| written_volumes(state, &record.app)));
+    others.retain(|(_, _, owner)| state.is_reachable(owner));
+    others.into_iter().chain(written_volumes(state, app)).collect()
+}
+
+fn written_volumes(state: &State, app: &App) -> Vec<(String, VolumeId, AgentId)> {
     let named = app.written_volumes().filter_map(|name| state.volume_named(name));
     let persistent =
         state.volumes.iter().filter(|(_, volume)| volume.instance_of.as_ref() == Some(&app.id));
-    let all = named
-        .chain(persistent)
-        .filter(|(_, volume)| volume.format == VolumeFormat::Btrfs && volume.provisioned);
+    let all = named.chain(persistent).filter(|(_, volume)| {
+        volume.format == VolumeFormat::Btrfs && volume.state.is_provisioned()
+    });
     all.filter_map(|(id, volume)| {
         let name = if volume.instance_of.is_some() { id.to_string() } else { volume.name.clone() };
         Some((name, id.clone(), volume.node.clone()?))

@@ -71,7 +71,9 @@ async function submit(form) {
       one(`.field [name="${CSS.escape(path.split('/').pop() ?? '')}"]`, form),
       message,
     ]);
-    if (fields.length && fields.every(([field]) => field))
+    // The action may have removed the row that had its dialog.
+    if (!form.isConnected) notify(failure.message);
+    else if (fields.length && fields.every(([field]) => field))
       fields.forEach(([field, message]) => showError(field, message));
     else showError(form, failure.message);
   }

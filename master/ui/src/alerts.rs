@@ -228,6 +228,9 @@ fn of_other(context: &Context<'_>, alert: &Alert) -> Message {
         AlertKind::JobPending => (Tone::Warn, t.is_unschedulable(name)),
         AlertKind::BackupFailed => (Tone::Bad, t.backup_failed().into()),
         AlertKind::BackupOverdue => (Tone::Warn, t.backup_overdue().into()),
+        AlertKind::RestoreFailed => (Tone::Bad, t.restore_failed().into()),
+        AlertKind::RestoreUnconfirmed => (Tone::Warn, t.restore_unconfirmed().into()),
+        AlertKind::PortUnserved => (Tone::Warn, t.has_network_problem(name)),
         AlertKind::PathMissing => (Tone::Warn, t.path_missing().into()),
         AlertKind::BackupUndecided => (Tone::Warn, t.backup_undecided().into()),
         AlertKind::WebhookFailed | AlertKind::HeartbeatFailed => {

@@ -69,6 +69,9 @@ pub fn pending(t: Language, reason: &Reason) -> String {
         Reason::Volume { conflict: VolumeConflict::Split { volume, other, .. }, .. } => {
             t.volumes_split(volume, other)
         }
+        Reason::Volume { conflict: VolumeConflict::PathElsewhere(directory), .. } => {
+            t.volume_on_node(&directory.node)
+        }
         Reason::Volume { conflict: VolumeConflict::AwaitsRestore(item), .. } => {
             t.awaits_restore_of(item)
         }

@@ -395,6 +395,8 @@ fn restore_and_check(format: u32) -> Cluster {
     cluster.lab.start([0]);
     cluster.leader();
     check_definitions(&cluster);
+    let confirmed = cluster.lab.node(0).succeeds(&["backup", "confirm", "--yes"]);
+    assert!(confirmed.contains("joe/"), "{confirmed}");
     check_users_and_jobs(&cluster, files.path());
     cluster
 }

@@ -73,7 +73,7 @@ fn restore_elsewhere(agent_release: Option<std::path::PathBuf>) {
     cluster.lab.power_off(0);
     cluster.lab.power_off(1);
     let data = cluster.lab.node(2).data_dir().display().to_string();
-    cluster.lab.node(2).succeeds(&["restore", &file, "--yes", "--data-dir", &data]);
+    cluster.lab.node(2).succeeds(&["restore", &file, "--yes", "--confirm", "--data-dir", &data]);
     cluster.lab.start([2]);
     cluster.leader_among(&[2]);
     let report = cluster.lab.node(2).succeeds(&["node", "rm", "master1", "--lost", "--yes"]);

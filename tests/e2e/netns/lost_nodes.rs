@@ -394,7 +394,7 @@ fn a_reverted_master_leads_its_agent_again_after_a_restore() {
     cluster.lab.node(0).succeeds(&["backup", "create", text(&backup), "--unencrypted"]);
     revert_voter(&mut cluster, "8102");
     cluster.lab.node_mut(0).stop(Signal::SIGTERM);
-    cluster.lab.node(0).offline(&["restore", text(&backup), "--yes"]);
+    cluster.lab.node(0).offline(&["restore", text(&backup), "--yes", "--confirm"]);
     cluster.lab.start([0]);
     cluster.wait_healthy();
     cluster.wait_for_sleepers("8102", 0);

@@ -36,6 +36,7 @@ pub(crate) mod overlay_ports;
 mod patroni;
 mod power_cuts;
 mod reachability;
+mod rejoin;
 mod remedies;
 mod restricted;
 mod routes;

@@ -70,7 +70,8 @@ fn a_database_runs_and_boots_without_a_quorum() {
     assert!(!unconfirmed.status.success() && warning.contains("db#data#"), "{warning}");
 }
 
-/// Gives `agent1`, which has the volume of `db`, a new identity. Returns the ID of the old one.
+/// Gives `agent1`, which has the volume of `db`, a new identity. Its disk has lost its own, so the cluster does not
+/// recognise it. Returns the ID of the old agent.
 fn rejoin_with_a_volume(cluster: &mut Cluster) -> String {
     let mut app = volume_app("db", "rows", "exec sleep 77106");
     app["constraints"] = json!([["hostname", "CLUSTER", "agent1"]]);
@@ -78,6 +79,7 @@ fn rejoin_with_a_volume(cluster: &mut Cluster) -> String {
     cluster.lab.node(0).shell("db", "echo kept > data/file");
     let (old, token) = (cluster.lab.node(0).get("/v1/bramble/agents/agent1"), cluster.token());
     cluster.lab.node_mut(1).down();
+    std::fs::remove_file(cluster.lab.node(1).data_dir().join("disk.json")).unwrap();
     cluster.lab.node(1).offline(&["reset-identity", "--yes"]);
     cluster.lab.node_mut(1).spawn_with(&["--token", &token]);
     await_rejoined_data(cluster, true);
@@ -111,12 +113,11 @@ fn the_data_of_a_rejoined_node_is_neither_abandoned_nor_replaced() {
     let old = &rejoin_with_a_volume(&mut cluster);
     let master = cluster.lab.node(0);
     let advice = format!("`bramble node rm {old}`");
-    eventually("the advice for the node and for its volume", || {
+    eventually("the advice for the volume", || {
         let status = master.get("/v1/bramble/status");
         let removal = json!({"kind": "remove-node", "node": old, "force": false});
-        let alerts = status["attention"].as_array()?.iter();
-        (alerts.filter(|alert| alert["steps"][0]["operation"] == removal).count() == 2)
-            .then_some(())
+        let mut alerts = status["attention"].as_array()?.iter();
+        alerts.any(|alert| alert["steps"][0]["operation"] == removal).then_some(())
     });
     let refusal = master.fails(&["node", "replace", old, "--yes"]);
     assert!(refusal.contains(&advice), "{refusal}");

@@ -22,6 +22,7 @@ async fn old_agent(cluster: &Cluster) {
         table: None,
         generation: 0,
         start: None,
+        disk: None,
     };
     let endpoint = Endpoint::bind(([0, 0, 0, 0], 0).into(), Some(identity)).unwrap();
     let master = format!("{}:7443", cluster.lab.address(0)).parse().unwrap();

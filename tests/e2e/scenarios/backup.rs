@@ -117,6 +117,7 @@ fn a_cluster_is_restored_from_a_backup() {
 
     node.up();
     assert_ne!(stdout_of(&node.bramble(&["token"])), token);
+    assert!(node.succeeds(&["backup", "confirm", "--yes"]).contains("second"));
     node.until_connected("second", true);
     // The tasks on the agent were never touched; those of the lost node start on this one.
     assert_eq!(ids(&node.running("there", 1)), remote_tasks);

@@ -123,7 +123,7 @@ fn root_binds_exactly_the_projects_paths_and_backups_include_them() {
     assert_eq!(std::fs::read_to_string(new.root().join("saved/compose.yaml")).unwrap(), PROJECT);
 
     new.succeeds(&["rm", "--group", "shop", "--wait"]);
-    assert!(new.succeeds(&full).contains("services of shop that are down"));
+    assert!(new.succeeds(&full).contains("/state.db"));
     succeed(compose(&new, new.root(), &["-p", "shop", "up", "-d", "--wait"]));
     assert_eq!(new.shell("shop/web", "cat /state.db"), "app");
 }

@@ -96,7 +96,7 @@ fn a_mounted_replicated_volume_does_not_prevent_an_uninstall() {
     node.succeeds(&["volume", "create", "db", "--size", "32M", "--copies", "1", "--node", "owner"]);
     let snapshot = node.succeeds(&["volume", "snapshot", "db"]);
     node.stop(nix::sys::signal::Signal::SIGTERM);
-    let prompt = text(&node.uninstall(&[]));
+    let prompt = text(&node.uninstall(&["--yes"]));
     assert!(prompt.contains("a replica or a backup: db."), "{prompt}");
     let done = node.uninstall(&["--yes", "--keep-data"]);
     assert!(done.status.success() && !node.run_dir().exists(), "{}", text(&done));

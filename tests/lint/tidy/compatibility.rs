@@ -25,8 +25,10 @@ fn gates_decide_only_what_the_leader_sends() {
     // The leader calls these, but `apply` does not.
     let for_leader = [
         "common/core/src/backup/contents.rs",
+        "common/core/src/backup/restore.rs",
         "common/core/src/command/app.rs",
         "common/core/src/model/host_data.rs",
+        "common/core/src/model/path_use.rs",
         "common/core/src/model/volumes/exchange.rs",
         "common/core/src/services/exposure.rs",
     ];

@@ -3,11 +3,13 @@
 
 use crate::disk::DiskSpeed;
 use crate::host::SimulatedHost;
+use crate::host_data::DataDisk;
 use crate::net::{Net, NodeIndex, Packet};
 use crate::planted::{self, Planted};
 use crate::port::Port;
 use crate::volumes::{SimulatedPeers, Storage, serve};
 use crate::world::{MASTERS, node_id};
+use bramble_agent::disk_identity::DiskIdentity;
 use bramble_agent::ledger::simulated::MemoryStorage;
 use bramble_agent::reconciler::{Reconciler, ReconcilerHandle};
 use bramble_agent::session::SessionError;
@@ -38,9 +40,15 @@ pub struct AgentNode {
 }
 
 impl AgentNode {
-    pub fn new(record: Agent, disk: &DiskSpeed, planted: Option<Planted>) -> Self {
+    pub fn new(
+        record: Agent,
+        disk: &DiskSpeed,
+        data: Option<DataDisk>,
+        planted: Option<Planted>,
+    ) -> Self {
         let ledger_disk = MemoryStorage::new(disk.sync_time());
-        let (host, handles) = (SimulatedHost::new(planted::extra_lease(planted)), Arc::default());
+        let (host, handles) =
+            (SimulatedHost::new(planted::extra_lease(planted), data), Arc::default());
         Self { record, ledger_disk, host, handles }
     }
 
@@ -58,11 +66,17 @@ impl AgentNode {
         planted: Option<Planted>,
     ) {
         let port = Port::new(net, node_index);
-        let volumes = storage.map(|storage| {
-            let disk = storage.disks[node_index - MASTERS].1.clone();
+        let data = self.host.data_disk().map(|disk| disk.volumes);
+        let identity = data.as_ref().map(|disk| {
+            DiskIdentity::start(&disk.data_dir(), "simulation").expect("the disk is writable")
+        });
+        let disk = data.or_else(|| Some(storage.as_ref()?.disks[node_index - MASTERS].1.clone()));
+        let volumes = disk.map(|disk| {
             let volumes = Volumes::open(&disk.data_dir(), &disk.run_dir(), disk.clone(), None);
             let volumes = volumes.expect("the directories can be created");
-            volumes.connect(Arc::new(SimulatedPeers(port.clone(), storage)));
+            if let Some(storage) = storage {
+                volumes.connect(Arc::new(SimulatedPeers(port.clone(), storage)));
+            }
             if planted == Some(Planted::UnpinnedTarget) {
                 tokio::spawn(planted::expire_pinned_snapshots(volumes.clone(), disk));
             }
@@ -78,7 +92,7 @@ impl AgentNode {
         *self.handles.lock() = Some(reconciling.clone());
         tokio::spawn(reconciler.run(CancellationToken::new()));
         tokio::spawn(maintain_session(
-            self.record,
+            (self.record, identity),
             reconciling,
             volumes.clone(),
             port.clone(),
@@ -100,7 +114,7 @@ impl AgentNode {
 
 /// Maintains a session with one master at a time, like `agent::session::maintain_session`.
 async fn maintain_session(
-    record: Agent,
+    (record, disk): (Agent, Option<DiskIdentity>),
     reconciling: ReconcilerHandle,
     volumes: Option<Volumes>,
     port: Arc<Port>,
@@ -119,7 +133,7 @@ async fn maintain_session(
         let (receive, send) = split(stream);
         let mut welcomed = false;
         let result = run_session(
-            &record,
+            (&record, disk.as_ref()),
             &reconciling,
             (&directory, volumes.as_ref()),
             send,

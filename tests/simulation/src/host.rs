@@ -3,6 +3,7 @@
 
 use crate::determinism;
 use crate::executor::Executors;
+use crate::host_data::DataDisk;
 use bramble_agent::checks::CommandRunner;
 use bramble_agent::reconciler::{
     Container, ContainerExit, Driver, Progress, RecoveredTask, TerminalStatus,
@@ -79,10 +80,11 @@ struct Inner {
     extra_lease: Duration,
     /// The volumes of the running agent, in a run that has any.
     volumes: Mutex<Option<Volumes>>,
+    data_disk: Option<DataDisk>,
 }
 
 impl SimulatedHost {
-    pub fn new(extra_lease: Duration) -> Self {
+    pub fn new(extra_lease: Duration, data_disk: Option<DataDisk>) -> Self {
         let (processes, created, changed, expired_leases, volumes) = Default::default();
         let boots = Mutex::new(1);
         Self(Arc::new(Inner {
@@ -94,7 +96,12 @@ impl SimulatedHost {
             expired_leases,
             extra_lease,
             volumes,
+            data_disk,
         }))
+    }
+
+    pub fn data_disk(&self) -> Option<DataDisk> {
+        self.0.data_disk.clone()
     }
 
     pub fn volumes(&self) -> Option<Volumes> {
@@ -113,6 +120,9 @@ impl SimulatedHost {
         };
         let mounts: Option<Vec<_>> = task.spec.mounted_volumes().map(open).collect();
         let mounts = mounts.ok_or_else(|| TerminalStatus::failed("a volume is missing"))?;
+        if let Some(disk) = &self.0.data_disk {
+            disk.start(task, mounts.iter().filter_map(|(id, _)| volumes.ensure(id).ok()));
+        }
         volumes.users().add(&task.task_id, &task.spec);
         Ok(mounts)
     }
@@ -274,6 +284,9 @@ impl Driver for SimulatedHost {
     async fn wait_for_volumes(&self, task: &Assignment, progress: Progress<'_>) {
         if let Some(volumes) = self.volumes() {
             volumes.wait_for(&task.spec, progress).await;
+        }
+        if let Some(disk) = &self.0.data_disk {
+            disk.wait_for_paths(task).await;
         }
     }
 

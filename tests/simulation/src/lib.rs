@@ -24,6 +24,7 @@ mod executor;
 mod faults;
 mod framework;
 mod host;
+mod host_data;
 mod invariants;
 mod keys;
 mod master;

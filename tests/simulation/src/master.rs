@@ -143,13 +143,13 @@ impl MasterNode {
         self,
         net: Net,
         node_index: NodeIndex,
-        nodes: Arc<Vec<NodeId>>,
+        nodes: Arc<Mutex<Vec<NodeId>>>,
         peers: Vec<MasterNode>,
         bootstraps: bool,
         planted: Option<Planted>,
     ) {
         let port = Port::new(net, node_index);
-        let masters = Arc::new(nodes[..peers.len()].to_vec());
+        let masters = Arc::new(nodes.lock()[..peers.len()].to_vec());
         let (sender, mut inbox) = mpsc::unbounded_channel();
         register(&self.dir, self.disk.clone());
         let mut config = ConsensusConfig::new(&self.dir, self.id.clone());
@@ -262,7 +262,7 @@ impl MasterNode {
                 }
                 Some(Packet::Open { line, from }) => {
                     let (stream, packets) = port.attach(line);
-                    let (dispatcher, peer) = (terms.dispatcher(), nodes[from].clone());
+                    let (dispatcher, peer) = (terms.dispatcher(), nodes.lock()[from].clone());
                     tokio::spawn(async move {
                         let (receive, send) = split(stream);
                         dispatcher.serve_streams(&peer, send, receive, packets).await;

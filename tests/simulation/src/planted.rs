@@ -48,10 +48,12 @@ pub enum Planted {
     UncheckedRemoval,
     /// what-if overlooks the replicas of volumes.
     WrongPrediction,
+    /// A path is not tied to the disk on which its app has run.
+    UntiedPaths,
 }
 
 impl Planted {
-    pub const ALL: [Planted; 11] = [
+    pub const ALL: [Planted; 12] = [
         Planted::UnsyncedVote,
         Planted::StaleOffer,
         Planted::RunTwice,
@@ -63,6 +65,7 @@ impl Planted {
         Planted::RecordedCopiesOnly,
         Planted::UncheckedRemoval,
         Planted::WrongPrediction,
+        Planted::UntiedPaths,
     ];
 
     /// Its name, which is also the name of its patch.
@@ -79,6 +82,7 @@ impl Planted {
             Planted::RecordedCopiesOnly => "recorded-copies-only",
             Planted::UncheckedRemoval => "unchecked-removal",
             Planted::WrongPrediction => "wrong-prediction",
+            Planted::UntiedPaths => "untied-paths",
         }
     }
 
@@ -101,6 +105,7 @@ impl Planted {
             Planted::RecordedCopiesOnly => &["a complete copy can be used"],
             Planted::UncheckedRemoval => &["no write is lost silently"],
             Planted::WrongPrediction => &["what-if is right"],
+            Planted::UntiedPaths => &["no task starts without its data"],
         }
     }
 
@@ -117,7 +122,7 @@ impl Planted {
             Planted::UnpinnedTarget => 61,
             Planted::RecordedCopiesOnly => 31,
             Planted::UncheckedRemoval => 41,
-            Planted::WrongPrediction => 1,
+            Planted::WrongPrediction | Planted::UntiedPaths => 1,
         }
     }
 
@@ -141,6 +146,7 @@ pub fn apply(planted: Option<Planted>) -> ApplyEntry {
     match planted {
         Some(Planted::StaleOffer) => apply_with_overcommit,
         Some(Planted::DroppedUpdates) => apply_and_drop_updates,
+        Some(Planted::UntiedPaths) => apply_without_tying_paths,
         _ => state_machine::apply,
     }
 }
@@ -157,6 +163,15 @@ fn apply_with_overcommit(state: &mut State, entry: &Entry) -> Result<Vec<Event>,
     }
     let result = state_machine::apply(state, entry);
     state.agents = agents;
+    result
+}
+
+/// Drops the records of paths when they would matter.
+fn apply_without_tying_paths(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> {
+    let result = state_machine::apply(state, entry);
+    if matches!(*entry.command, Command::SetReachable { reachable: false, .. }) {
+        state.backup_items.clear();
+    }
     result
 }
 

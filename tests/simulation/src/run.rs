@@ -1,6 +1,7 @@
 //! A single run: injects faults, then heals them and waits for the cluster to converge.
 
 mod dates;
+mod disks;
 mod keys;
 mod node_loss;
 mod reversion;
@@ -43,6 +44,8 @@ enum Scenario {
     SlowHardware,
     Volumes,
     Reversion,
+    /// Nodes rejoin with various disks.
+    Disks,
     /// Outages of the whole site over many years, with wrong clocks.
     Years,
     /// Faults during key rotations.
@@ -54,6 +57,7 @@ impl Scenario {
         match (planted, seed % 10) {
             (Some(Planted::LongLease), _) | (None, 9) => Self::LongOutage,
             (None, 7) if seed % 20 == 7 => Self::Reversion,
+            (Some(Planted::UntiedPaths), _) | (None, 7) => Self::Disks,
             (None, 5) if seed % 20 == 15 => Self::Years,
             (None, 5) => Self::Keys,
             (None, 3 | 8) => Self::SlowHardware,
@@ -103,6 +107,7 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
     let workload = match scenario {
         Scenario::Volumes | Scenario::Reversion => Workload::Volumes,
         Scenario::Keys => Workload::Keys,
+        Scenario::Disks => Workload::HostData,
         _ if has_frameworks => Workload::Frameworks,
         _ => Workload::Apps,
     };
@@ -113,6 +118,7 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
         (Scenario::Reversion, Some(storage)) => {
             return run.revert_disk(&storage, fork_rng()).map(|()| run.outcome());
         }
+        (Scenario::Disks, _) => return run.change_disks(fork_rng()).map(|()| run.outcome()),
         (_, Some(storage)) => run.operate_volumes(&storage, fork_rng())?,
         (Scenario::Keys, _) => run.rotate_keys(fork_rng())?,
         (Scenario::Years, _) => run.pass_years(fork_rng())?,
@@ -242,6 +248,11 @@ impl Run {
             self.tick()?;
         }
         Ok(())
+    }
+
+    fn pass(&mut self, duration: Duration) -> Result<(), String> {
+        let end = self.world.now + duration;
+        self.until(duration * 2, "time passes", |world| world.now >= end)
     }
 
     fn tick(&mut self) -> Result<(), String> {

@@ -7,6 +7,7 @@ use crate::disk::{DiskSpeed, FAST_SYNC_MS};
 use crate::faults::Fault;
 use crate::framework::Schedulers;
 use crate::host::Process;
+use crate::host_data::DataDisk;
 use crate::master::{MasterHandles, MasterNode};
 use crate::net::{LinkQuality, Net, NodeIndex, Uplink};
 use crate::planted::Planted;
@@ -57,6 +58,8 @@ pub enum Workload {
     Volumes,
     /// Apps and secrets, in a cluster with a CA.
     Keys,
+    /// Apps with host paths and a plain volume, on disks with an identity.
+    HostData,
 }
 
 /// A node of the simulation, up or down.
@@ -82,7 +85,8 @@ pub struct World {
     /// `None` in a run without volumes.
     pub storage: Option<Storage>,
     disks: Vec<DiskSpeed>,
-    ids: Arc<Vec<NodeId>>,
+    /// The present identity of each node.
+    ids: Arc<Mutex<Vec<NodeId>>>,
     rng: StdRng,
     pub planted: Option<Planted>,
     votes: [Option<(u64, u64)>; MASTERS],
@@ -166,8 +170,11 @@ impl World {
         let reads = Reads::default();
         let disks: Vec<DiskSpeed> = (0..NODES).map(|_| DiskSpeed::fast()).collect();
         let votes_unsynced = planted == Some(Planted::UnsyncedVote);
-        let agents = (MASTERS..NODES)
-            .map(|index| AgentNode::new(record(index, has_volumes), &disks[index], planted));
+        let (has_data, observations) = (workload == Workload::HostData, Arc::default());
+        let agents = (MASTERS..NODES).map(|index| {
+            let data = has_data.then(|| DataDisk::new(index, &observations));
+            AgentNode::new(record(index, has_volumes || has_data), &disks[index], data, planted)
+        });
         let masters = (0..MASTERS).map(|node_index| MasterNode {
             id: ids[node_index].clone(),
             dir: dir.join(format!("master-{node_index}")),
@@ -203,14 +210,14 @@ impl World {
             reads,
             storage,
             disks,
-            ids: Arc::new(ids),
+            ids: Arc::new(Mutex::new(ids)),
             rng,
             planted,
             votes: [None; MASTERS],
         };
         world.schedulers.record().hosts =
             world.agents.iter().map(|agent| agent.host.clone()).collect();
-        world.client.changes_apps = !has_volumes;
+        world.client.changes_apps = !has_volumes && !has_data;
         for node_index in 0..NODES {
             world.start(node_index);
         }
@@ -364,6 +371,14 @@ impl World {
         self.net.note(&[7], || format!("{fault:?}"));
     }
 
+    /// Gives an agent that is off a new identity, and returns the node to admit.
+    pub fn change_identity(&mut self, node_index: NodeIndex) -> model::Node {
+        let id = NodeId::new(format!("{:016x}{:048x}", node_index + 1, self.now.as_millis()));
+        self.ids.lock()[node_index] = id.clone();
+        self.agents[node_index - MASTERS].record.id = id.agent();
+        model::Node { id, ..node(node_index) }
+    }
+
     /// Admits removed nodes again, as an operator would. Runs only every 500 ms of simulated
     /// time.
     pub fn readmit_removed(&self) {
@@ -416,7 +431,7 @@ impl World {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.expect("a runtime");
         let (net, planted) = (self.net.clone(), self.planted);
-        let masters = Arc::new(self.ids[..MASTERS].to_vec());
+        let masters = Arc::new(self.ids.lock()[..MASTERS].to_vec());
         match node_index.checked_sub(MASTERS) {
             None => {
                 let master = self.masters[node_index].clone();

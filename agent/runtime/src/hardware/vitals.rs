@@ -54,6 +54,7 @@ pub(super) fn read(sysfs: &Sysfs, data: &Path, memory_limits: bool) -> Vitals {
         alerts: Vec::new(),
         pressure: None,
         trial: false,
+        addresses: Vec::new(),
         version: Some(env!("CARGO_PKG_VERSION").into()),
     }
 }

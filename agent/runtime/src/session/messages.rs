@@ -12,7 +12,7 @@ use crate::offers::{Offers, Withheld};
 use crate::reconciler::{ApplyOutcome, ReconcilerHandle};
 use crate::volumes::Volumes;
 use bramble_core::lease::{LEASE_MS, LEASE_RENEW_MS};
-use bramble_core::model::{AdvertisedAddress, Agent, VolumeId};
+use bramble_core::model::{AdvertisedAddress, Agent, DiskStamp, VolumeId};
 use bramble_net::{Directory, Endpoint, FrameError, read_chunked, read_frame, write_frame};
 use bramble_protocol::journal::NodeStart;
 use bramble_protocol::message::{HeldImage, ToAgent, ToMaster};
@@ -38,7 +38,7 @@ pub(super) async fn handshake(
     agent: &Agent,
     (incarnation, gateway): (u64, Option<&Gateway>),
     generation: u64,
-    start: Option<NodeStart>,
+    (start, disk): (Option<NodeStart>, Option<&DiskStamp>),
     send: &mut (impl AsyncWrite + Unpin),
     receive: &mut (impl AsyncRead + Unpin),
 ) -> Result<(), SessionError> {
@@ -50,6 +50,7 @@ pub(super) async fn handshake(
         table: gateway.and_then(Gateway::table_digest),
         generation,
         start,
+        disk: disk.cloned(),
     };
     write_frame(send, &hello).await?;
     let response = tokio::time::timeout(HANDSHAKE_TIMEOUT, read_frame(receive));
@@ -347,6 +348,9 @@ async fn send_loop(
             Some(reply) = replies.recv() => write_frame(&mut send, &reply).await?,
             _ = port_scans.tick() => {
                 offers.scan_ports();
+                if context.reach.is_some() {
+                    offers.scan_addresses();
+                }
                 host_changed = host_has_changed();
             }
             // A new node's address may reveal which of this host's networks the cluster uses.

@@ -1,6 +1,7 @@
 //! A session over any pair of byte streams, for the simulation.
 
 use super::{SessionError, messages};
+use crate::disk_identity::DiskIdentity;
 use crate::hardware::Hardware;
 use crate::images::Exchange;
 use crate::offers::Withheld;
@@ -17,7 +18,7 @@ use tokio::sync::watch;
 /// # Errors
 /// Always returns the reason that the session ended.
 pub async fn run_session(
-    agent: &Agent,
+    (agent, disk): (&Agent, Option<&DiskIdentity>),
     reconciling: &ReconcilerHandle,
     (directory, volumes): (&Directory, Option<&Volumes>),
     mut send: impl AsyncWrite + Unpin,
@@ -26,7 +27,9 @@ pub async fn run_session(
 ) -> Result<(), SessionError> {
     let generation = reconciling.allocated.borrow().generation;
     // The simulation does not distinguish between process incarnations of a node.
-    messages::handshake(agent, (0, None), generation, None, &mut send, &mut receive).await?;
+    let start = (None, disk.map(DiskIdentity::stamp));
+    messages::handshake(agent, (0, None), generation, start, &mut send, &mut receive).await?;
+    disk.inspect(|disk| disk.mark_reported());
     welcomed();
     reconciling.set_connected(true).await;
     // The simulation has no images.

@@ -47,6 +47,26 @@ impl Streams {
         Ok(disk_bound::run(paths.read(path, request, send, receive)).await?)
     }
 
+    pub(super) async fn serve_free_space(
+        &self,
+        path: Option<String>,
+        send: &mut SendStream,
+    ) -> Result<(), StreamError> {
+        let path = path.map_or_else(|| self.meter.data_dir.join("volumes"), Into::into);
+        let measure = |directory: &std::path::Path| {
+            let device = std::os::unix::fs::MetadataExt::dev(&directory.metadata().ok()?);
+            let stats = rustix::fs::statvfs(directory).ok()?;
+            let free_bytes = stats.f_bfree.saturating_mul(stats.f_frsize);
+            Some(bramble_protocol::backup::FreeSpace { device, free_bytes })
+        };
+        match disk_bound::call(|| path.ancestors().find_map(measure)) {
+            Some(space) => respond(send, space).await,
+            None => {
+                Ok(write_frame(send, &StreamReply::Failed("not an absolute path".into())).await?)
+            }
+        }
+    }
+
     pub(super) async fn restore_path(
         &self,
         (path, grants): (&str, Option<Vec<PathGrant>>),
@@ -61,8 +81,13 @@ impl Streams {
                 let is_vacant = refusal.is_none() && disk_bound::call(|| replacement.is_vacant());
                 let (is_mount_point, grants) =
                     (replacement.is_mount_point, self.access.grants_below(path));
-                return respond(send, PathStatus { refusal, is_vacant, is_mount_point, grants })
-                    .await;
+                let is_not_data = refusal.is_none()
+                    && disk_bound::call(|| crate::volumes::is_not_data(path.as_ref()));
+                return respond(
+                    send,
+                    PathStatus { refusal, is_vacant, is_mount_point, is_not_data, grants },
+                )
+                .await;
             }
             (_, Some(refusal)) => refusal,
             (PathStep::Create, None) => match tokio::fs::create_dir_all(path).await {

@@ -43,10 +43,11 @@ pub use error::VolumeError;
 pub use headroom::Headroom;
 pub(crate) use host_disk::HostDisk;
 pub use layout::stored_volumes;
+pub(crate) use mount_points::MOUNT_POINTS_DIR;
 pub use mount_points::MountPoints;
 pub(crate) use path_replacement::PathReplacement;
 pub use streams::{Incoming, Outgoing, Peers, Stream};
-pub(crate) use survey::survey;
+pub(crate) use survey::{is_not_data, survey};
 pub use users::Users;
 
 use crate::disk_bound;
@@ -406,6 +407,19 @@ impl Volumes {
             Some(VolumeSummary { id, size_bytes })
         };
         self.node.layout.stored().into_iter().filter_map(summary).collect()
+    }
+
+    /// Returns the plain volumes that have more data than their size, with that size. Blocks.
+    pub(crate) fn oversized(&self) -> Vec<(VolumeId, u64)> {
+        let volumes = Vec::from_iter(self.workers.borrow().values().map(|it| it.volume.clone()));
+        let oversized = volumes.into_iter().filter_map(|volume| {
+            let size_bytes = volume.applied.borrow().as_ref()?.size_bytes;
+            let is_oversized = size_bytes > 0
+                && !volume.store.is_btrfs()
+                && crate::sandboxes::bytes_up_to(&volume.store.live(), size_bytes) > size_bytes;
+            is_oversized.then(|| (volume.id.clone(), size_bytes))
+        });
+        oversized.collect()
     }
 
     /// Removes volumes with their snapshots, and returns those that were removed.

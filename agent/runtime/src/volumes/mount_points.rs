@@ -6,6 +6,8 @@ use crate::host_access::resolve;
 use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 
+pub(crate) const MOUNT_POINTS_DIR: &str = "mount-points";
+
 /// All methods block.
 #[derive(Clone, Debug)]
 pub struct MountPoints {
@@ -14,7 +16,7 @@ pub struct MountPoints {
 
 impl MountPoints {
     pub(super) fn new(data_dir: &Path) -> Self {
-        Self { markers: data_dir.join("agent/mount-points") }
+        Self { markers: data_dir.join("agent").join(MOUNT_POINTS_DIR) }
     }
 
     fn marker(&self, path: &str) -> PathBuf {

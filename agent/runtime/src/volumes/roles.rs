@@ -333,6 +333,12 @@ async fn demote(volume: &Volume, assignment: &VolumeAssignment) -> Result<(), Vo
         volume.node.layout.unmark(&volume.id);
         match meta.handed_over.filter(|id| Some(*id) == assignment.last_move) {
             Some(_) => store.delete(&store.live()).await?,
+            // An empty volume has nothing that its new owner could lack.
+            None if store.is_btrfs()
+                && store.live().read_dir().is_ok_and(|mut it| it.next().is_none()) =>
+            {
+                store.delete(&store.live()).await?
+            }
             None => {
                 tracing::warn!(volume_id = %volume.id, "volume has a new owner, keeping the diverged data");
                 store.set_live_aside(meta.epoch, SnapshotKind::Diverged).await?;

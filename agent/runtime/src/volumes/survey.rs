@@ -10,6 +10,14 @@ const CIFS: FsType = FsType(0xFF53_4D42_u32 as _);
 const SMB2: FsType = FsType(0xFE53_4D42_u32 as _);
 const CEPH: FsType = FsType(0x00C3_6400);
 
+/// Whether a path is a socket or a device, or is on a network file system. Blocks.
+pub(crate) fn is_not_data(path: &Path) -> bool {
+    let is_remote = statfs(path).is_ok_and(|found| {
+        [NFS_SUPER_MAGIC, SMB_SUPER_MAGIC, CIFS, SMB2, CEPH].contains(&found.filesystem_type())
+    });
+    is_remote || path.metadata().is_ok_and(|metadata| !metadata.is_dir() && !metadata.is_file())
+}
+
 /// Returns why a backup should leave a path out. The cost is bounded, because the measurement stops
 /// at `bytes_max`. Blocks.
 pub(crate) fn survey(path: &Path, bytes_max: u64) -> Option<SkippedPath> {
@@ -18,10 +26,7 @@ pub(crate) fn survey(path: &Path, bytes_max: u64) -> Option<SkippedPath> {
         // The copy reports any other error.
         found => found.ok()?,
     };
-    let is_remote = statfs(path).is_ok_and(|found| {
-        [NFS_SUPER_MAGIC, SMB_SUPER_MAGIC, CIFS, SMB2, CEPH].contains(&found.filesystem_type())
-    });
-    if is_remote || !(metadata.is_dir() || metadata.is_file()) {
+    if is_not_data(path) {
         return Some(SkippedPath::NotData);
     }
     let bytes = if metadata.is_dir() { bytes_up_to(path, bytes_max) } else { metadata.len() };

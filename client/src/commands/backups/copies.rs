@@ -1,17 +1,18 @@
 //! Finds the newest copy of each item in a series of backups, and sends it to the cluster.
 
+use super::leader_restores;
 use super::source::{Backups, Source};
 use crate::api::Client;
 use crate::commands::data::images::progress_bar;
-use crate::commands::data::volumes::{follow, import_with};
+use crate::commands::data::volumes::{create_for_import, follow, import_with};
 use crate::commands::terminal::{Interrupted, unless_interrupted};
 use crate::output::note;
 use anyhow::{Context, Result, ensure};
 use bramble_core::model::{DataItem, HostDirectory};
 use bramble_core::remedy::Operation;
 use bramble_core::units::format_size;
-use bramble_protocol::backup::{BackupItem, RepositoryRequest};
-use bramble_protocol::native::{DataItemList, DataItemView, RestoredPath};
+use bramble_protocol::backup::BackupItem;
+use bramble_protocol::native::{DataItemList, DataItemView, ItemRestores, RestoredPath};
 use bramble_protocol::operations as op;
 use indicatif::ProgressBar;
 use std::rc::Rc;
@@ -129,25 +130,117 @@ pub(super) async fn step<T>(
     result.with_context(|| format!("failed to restore {item}"))
 }
 
-/// One item that fails does not keep the apps of the others waiting.
+fn request_for(copies: &[Copy]) -> ItemRestores {
+    let items = copies.iter().map(|copy| (copy.target.item.clone(), copy.saved.clone()));
+    let resumes = copies.iter().all(|copy| copy.target.awaits_restore);
+    ItemRestores { items: items.collect(), resumes, node: None }
+}
+
+/// Fails if the copies do not fit on their nodes, or on the `successor` of those.
+pub(super) async fn check_space(
+    client: &Client,
+    copies: &[Copy],
+    successor: Option<&str>,
+) -> Result<()> {
+    let request = ItemRestores { node: successor.map(String::from), ..request_for(copies) };
+    match client.send(op::RestoreItems::new().dry_run(true), &request).await {
+        // The previous release cannot check.
+        Err(error) if error.status() == Some(http::StatusCode::NOT_FOUND) => Ok(()),
+        response => Ok(response.map(drop)?),
+    }
+}
+
+/// Restores copies from one place. One item that fails does not keep the apps of the others waiting.
 pub(super) async fn restore_all(
     client: &Client,
     copies: &[Copy],
     report: impl Fn(&Copy) -> Result<()>,
 ) -> Result<()> {
-    let mut failures = Vec::new();
-    for copy in copies {
-        match Box::pin(copy.restore(client)).await {
-            Err(error) if !error.is::<Interrupted>() => failures.push(format!("{error:#}")),
-            result => result.and_then(|()| report(copy))?,
-        }
-    }
+    let failures = if copies.iter().any(|copy| copy.saved.snapshot.is_some()) {
+        restore_from_repository(client, copies, report).await?
+    } else {
+        upload_all(client, copies, report).await?
+    };
     ensure!(failures.is_empty(), "{}", failures.join("; "));
     Ok(())
 }
 
+async fn upload_all(
+    client: &Client,
+    copies: &[Copy],
+    report: impl Fn(&Copy) -> Result<()>,
+) -> Result<Vec<String>> {
+    let request = request_for(copies);
+    if copies.len() > 1 && !request.resumes {
+        client.send(op::RestoreItems::new(), &request).await?;
+    }
+    let mut failures = Vec::new();
+    for copy in copies {
+        match Box::pin(copy.upload(client)).await {
+            Err(error) if !error.is::<Interrupted>() => failures.push(format!("{error:#}")),
+            result => result.and_then(|()| report(copy))?,
+        }
+    }
+    Ok(failures)
+}
+
+async fn restore_from_repository(
+    client: &Client,
+    copies: &[Copy],
+    report: impl Fn(&Copy) -> Result<()>,
+) -> Result<Vec<String>> {
+    let mut created = Vec::new();
+    for Copy { target, saved, .. } in copies {
+        if let DataItem::Volume(name) = &target.item
+            && create_for_import(client, name).await?
+        {
+            created.push(&target.item);
+        }
+        note!("restoring {saved} ({})", format_size(saved.bytes));
+    }
+    let restic = copies[0].source.restic.clone();
+    let operation =
+        op::RestoreItems { dry_run: false, image: restic.image, memory_mib: restic.memory_mib };
+    let request = request_for(copies);
+    let statuses = match leader_restores::follow(client, client.send(operation, &request)).await? {
+        Ok(response) => response.parse()?,
+        Err(followed) => followed,
+    };
+    let (mut failures, items) = (Vec::new(), client.data_items().await?);
+    for copy in copies {
+        let item = &copy.target.item;
+        match statuses.iter().find(|status| status.item == *item) {
+            Some(status) if let Some(error) = &status.error => {
+                if created.contains(&item) {
+                    // The restore's error matters more than a failure to clean up.
+                    let _ = client.call(op::RemoveVolume::new(&item.to_string())).await;
+                }
+                failures.push(format!("failed to restore {}: {error}", copy.saved));
+            }
+            Some(status) => {
+                note_previous(item, status.previous.as_deref());
+                report(copy)?;
+            }
+            None if request.resumes && items.get(item).is_some_and(|view| !view.awaits_restore) => {
+                note!("{item} has stopped waiting in the meantime");
+            }
+            None => failures.push(format!("the restore of {item} was cancelled, or begun again")),
+        }
+    }
+    Ok(failures)
+}
+
+fn note_previous(item: &DataItem, previous: Option<&str>) {
+    if let Some((target, previous)) = item.path().zip(previous) {
+        note!(
+            "note: the previous files are kept in {}:{previous}. Delete them there when you no longer need them",
+            target.node
+        );
+    }
+}
+
 impl Copy {
-    async fn restore(&self, client: &Client) -> Result<()> {
+    async fn upload(&self, client: &Client) -> Result<()> {
         self.source.check(&self.saved)?;
         match &self.target.item {
             DataItem::Volume(name)
@@ -163,12 +256,7 @@ impl Copy {
                     unless_interrupted(self.path(client, target, bar)).await
                 })
                 .await?;
-                if let Some(previous) = restored.previous {
-                    note!(
-                        "note: the previous files are kept in {}:{previous}. Delete them there when you no longer need them",
-                        target.node
-                    );
-                }
+                note_previous(&self.target.item, restored.previous.as_deref());
                 Ok(())
             }
         }
@@ -180,30 +268,17 @@ impl Copy {
         target: &HostDirectory,
         bar: &ProgressBar,
     ) -> Result<RestoredPath> {
-        if self.saved.snapshot.is_none() {
-            let archive = self.source.archive(client, &self.saved, bar).await?;
-            return client
-                .upload(op::ReplacePath::new().node(&target.node).path(&target.path), archive)
-                .await?
-                .parse();
-        }
-        let request =
-            RepositoryRequest::ReplacePath { item: self.saved.clone(), target: target.clone() };
-        client.use_repository(&request, &self.source.restic).await?.json().await
+        let archive = self.source.archive(client, &self.saved, bar).await?;
+        client
+            .upload(op::ReplacePath::new().node(&target.node).path(&target.path), archive)
+            .await?
+            .parse()
     }
 
     async fn volume(&self, client: &Client, name: &str, bar: &ProgressBar) -> Result<()> {
         let send = async {
-            let begun = if self.saved.is_archive {
-                let archive = self.source.archive(client, &self.saved, bar).await?;
-                client.upload(op::ImportVolume::new(name), archive).await?.parse()?
-            } else {
-                let request = RepositoryRequest::RestoreVolume(BackupItem {
-                    name: name.into(),
-                    ..self.saved.clone()
-                });
-                client.use_repository(&request, &self.source.restic).await?.json().await?
-            };
+            let archive = self.source.archive(client, &self.saved, bar).await?;
+            let begun = client.upload(op::ImportVolume::new(name), archive).await?.parse()?;
             bar.finish_and_clear();
             Ok(begun)
         };

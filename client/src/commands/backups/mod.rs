@@ -1,10 +1,12 @@
 //! Commands that back up and restore a cluster.
 
 mod args;
+mod confirm;
 mod copies;
 mod directory;
 mod full;
 mod inspect;
+mod leader_restores;
 mod parts;
 pub mod passphrase;
 pub(super) mod replace;
@@ -64,6 +66,15 @@ pub enum BackupCommand {
         after_help = "Examples:\n  bramble backup extract pgdata postgresql.conf --to ./old\n  bramble backup extract /srv/home/config --from /mnt/usb/home --to ./old"
     )]
     Extract(inspect::ExtractArgs),
+    /// Give the nodes, passwords and tokens of a restored backup access again
+    ///
+    /// A backup cannot know what was revoked after it was taken. Repeat such changes first.
+    #[command(after_help = "Examples:\n  bramble backup confirm")]
+    Confirm {
+        /// Do not prompt for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
     #[command(flatten)]
     Offsite(schedule::BackupsCommand),
 }
@@ -74,6 +85,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, command: BackupCommand) -
         BackupCommand::Verify(place) => inspect::verify(client, global, &place).await,
         BackupCommand::Files(args) => inspect::files(client, global, &args).await,
         BackupCommand::Extract(args) => inspect::extract(client, &args).await,
+        BackupCommand::Confirm { yes } => confirm::run(client, global, yes).await,
         BackupCommand::Offsite(command) => schedule::run(client, global, command).await,
     }
 }

@@ -34,6 +34,13 @@ pub struct PartArgs {
     pub skip_data: bool,
 }
 
+/// The risks that the user has accepted in advance.
+#[derive(Clone, Copy)]
+pub(super) struct Consent {
+    pub yes: bool,
+    pub ignore_space: bool,
+}
+
 impl PartArgs {
     pub fn is_set(&self) -> bool {
         [&self.volume, &self.host_path, &self.project, &self.node].into_iter().any(Option::is_some)
@@ -96,8 +103,11 @@ pub(super) async fn restore(
     global: &GlobalArgs,
     (backups, list): (&Backups<'_>, &DataItemList),
     args: &PartArgs,
-    yes: bool,
+    Consent { yes, ignore_space }: Consent,
 ) -> Result<u8> {
+    let check_space = async |copies: &[Copy]| {
+        if ignore_space { Ok(()) } else { copies::check_space(client, copies, None).await }
+    };
     if let Some(text) = args.single(client).await? {
         let mut copy = copies::find_one(backups, list, &text).await?;
         // An anonymous volume gets a new name when it is created again.
@@ -106,6 +116,7 @@ pub(super) async fn restore(
         if let (None, [successor]) = (list.get(&copy.target.item), &successors[..]) {
             copy.target = (*successor).clone();
         }
+        check_space(std::slice::from_ref(&copy)).await?;
         if let DataItem::Volume(name) = copy.target.item.clone()
             && global.json
         {
@@ -129,11 +140,13 @@ pub(super) async fn restore(
     if let Some(copy) = found.copies.first().filter(|_| !resumes) {
         note_removed_volumes(&copy.source.contents.items, &found, args);
     }
+    check_space(&found.copies).await?;
     if !resumes && !found.copies.is_empty() {
+        found.copies.iter().try_for_each(|copy| copy.source.check(&copy.saved))?;
         for copy in &found.copies {
             note!("{} returns to {}", copy.target.item, copy.source.made_at());
         }
-        note!("Apps restart after each item. If an app's items must match, stop it first");
+        note!("Each app stops until all of its data is back");
         ask("Replace this data? The current data is kept.", yes)?;
     }
     execute(client, global, found).await
@@ -157,30 +170,32 @@ pub(super) fn ask(question: &str, yes: bool) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn execute(
-    client: &Client,
-    global: &GlobalArgs,
-    Found { copies, lacking }: Found,
-) -> Result<u8> {
-    for DataItemView { item, awaits_restore, .. } in &lacking {
-        note!(
-            "bramble: {}",
-            if *awaits_restore {
-                copies::lacks(item)
-            } else {
-                format!("{item} is not in the backup, and stays as it is")
-            }
-        );
+pub(super) fn note_lacking(found: &Found) {
+    for DataItemView { item, awaits_restore, .. } in &found.lacking {
+        if *awaits_restore {
+            note!("bramble: {}", copies::lacks(item));
+        } else {
+            note!("bramble: {item} is not in the backup, and stays as it is");
+        }
     }
-    let report = |copy: &Copy| {
-        let line = format!(
-            "restored {} as of {}\n",
-            escape_line(&copy.target.item.to_string()),
-            copy.source.made_at()
-        );
-        if global.json { Ok(()) } else { print(&line) }
-    };
-    copies::restore_all(client, &copies, report).await?;
+}
+
+pub(super) fn report_copy(global: &GlobalArgs, copy: &Copy) -> Result<()> {
+    if global.json {
+        return Ok(());
+    }
+    let item = copy.target.item.to_string();
+    print(&format!("restored {} as of {}\n", escape_line(&item), copy.source.made_at()))
+}
+
+pub(super) async fn execute(client: &Client, global: &GlobalArgs, found: Found) -> Result<u8> {
+    note_lacking(&found);
+    copies::restore_all(client, &found.copies, |copy| report_copy(global, copy)).await?;
+    conclude(global, &found)
+}
+
+/// Returns the exit code of a restore that has brought back all copies.
+pub(super) fn conclude(global: &GlobalArgs, Found { copies, lacking }: &Found) -> Result<u8> {
     if global.json {
         let restored = copies
             .iter()

@@ -2,15 +2,20 @@
 
 use super::args::PlaceArgs;
 use super::copies::{self, Found};
-use super::parts;
 use super::source::{Backups, has_schedule};
+use super::{leader_restores, parts};
 use crate::api::Client;
 use crate::commands::args::{GlobalArgs, name};
 use crate::output::note;
-use anyhow::{Context, Result};
-use bramble_protocol::native::{CopyKind, DataItemList, DataItemView, ReplaceRequest};
+use anyhow::{Context, Result, ensure};
+use bramble_core::model::{DataItem, HostDirectory};
+use bramble_protocol::native::{
+    CopyKind, DataItemList, DataItemView, NodeReplacement, ReplaceRequest,
+};
 use bramble_protocol::operations as op;
 use clap::Args;
+
+const RESUME: &str = "apps still wait for data; run the same command to resume";
 
 #[derive(Args, Debug)]
 pub struct ReplaceArgs {
@@ -22,6 +27,9 @@ pub struct ReplaceArgs {
     new: Option<String>,
     #[command(flatten)]
     place: PlaceArgs,
+    /// Replace the node even if its data seems too large for the new one, as with sparse files
+    #[arg(long)]
+    ignore_space: bool,
     /// Do not prompt for confirmation
     #[arg(long)]
     yes: bool,
@@ -40,7 +48,7 @@ async fn find(
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, mut args: ReplaceArgs) -> Result<u8> {
-    let request = ReplaceRequest { node: args.new, restore: false };
+    let mut request = ReplaceRequest { node: args.new, restore: false };
     let plan =
         client.send(op::ReplaceNode::new(&args.old).dry_run(true), &request).await?.parse()?;
     let (list, saved) = (
@@ -61,13 +69,12 @@ pub async fn run(client: &Client, global: &GlobalArgs, mut args: ReplaceArgs) ->
         && args.place.from.is_none()
         && client.call(op::GetBackupSchedule::new()).await?.parse()?.node.as_ref()
             == Some(&plan.old);
-    let open = async || {
-        let backups = Backups::at(client, &args.place)
-            .await
-            .context("cannot read the backups; --from names another directory")?;
-        backups.select(None, &list.cluster)
-    };
-    let mut backups = if needs_backups && !opens_later { Some(open().await?) } else { None };
+    let mut backups = None;
+    if needs_backups && !opens_later {
+        let opened = Backups::at(client, &args.place).await;
+        let opened = opened.context("cannot read the backups; --from names another directory")?;
+        backups = Some(opened.select(None, &list.cluster)?);
+    }
     let found =
         find(backups.as_ref(), &list, |view| saved.iter().any(|data| data.item == view.item))
             .await?;
@@ -86,16 +93,42 @@ pub async fn run(client: &Client, global: &GlobalArgs, mut args: ReplaceArgs) ->
             None => note!("  {} has no copy here, so its apps will wait", data.item),
         }
     }
-    parts::ask("Replace the node? Writes since these copies are lost.", args.yes)?;
-    client.send(op::ReplaceNode::new(&args.old), &request).await?;
-    note!(
-        "replaced {}. The join token changes when a node is removed; get it with `bramble token`",
-        plan.old
-    );
-    let restore = async {
-        if needs_backups && opens_later {
-            backups = Some(open().await?);
+    if !args.ignore_space {
+        copies::check_space(client, &found.copies, Some(&plan.new)).await?;
+    }
+    let risk = if plan.data.is_empty() { "" } else { " Writes since these copies are lost." };
+    parts::ask(&format!("Replace the node?{risk}"), args.yes)?;
+    request.restore = needs_backups && args.place.from.is_none();
+    let replacement = client.send(op::ReplaceNode::new(&args.old), &request);
+    let note_replaced = || {
+        note!(
+            "replaced {}. The join token changes when a node is removed; get it with `bramble token`",
+            plan.old
+        );
+    };
+    if request.restore {
+        let followed = leader_restores::follow(client, replacement).await;
+        let followed = followed.inspect_err(|_| {
+            for view in found.lacking.iter().filter(|_| !opens_later) {
+                note!("bramble: {}", copies::lacks(&on_successor(&view.item, &plan)));
+            }
+        })?;
+        note_replaced();
+        let failures = followed.err().into_iter().flatten().filter_map(|status| {
+            Some(format!("failed to restore {}: {}", status.item, status.error?))
+        });
+        let failures = Vec::from_iter(failures);
+        ensure!(failures.is_empty(), "{RESUME}: {}", failures.join("; "));
+        let mut restored = Found { lacking: Vec::new(), ..found };
+        for copy in &mut restored.copies {
+            copy.target.item = on_successor(&copy.target.item, &plan);
+            parts::report_copy(global, copy)?;
         }
+        return parts::conclude(global, &restored);
+    }
+    replacement.await?;
+    note_replaced();
+    let restore = async {
         let is_awaited = |view: &DataItemView| {
             view.awaits_restore && view.former_node.as_ref() == Some(&plan.old)
         };
@@ -106,7 +139,16 @@ pub async fn run(client: &Client, global: &GlobalArgs, mut args: ReplaceArgs) ->
         )
         .await
     };
-    restore.await.context("apps still wait for data; run the same command to resume")
+    restore.await.context(RESUME)
+}
+
+fn on_successor(item: &DataItem, plan: &NodeReplacement) -> DataItem {
+    match item {
+        DataItem::Path(old) => {
+            DataItem::Path(HostDirectory { node: plan.new.clone(), ..old.clone() })
+        }
+        DataItem::Volume(_) => item.clone(),
+    }
 }
 
 fn age_of(copy: &copies::Copy) -> String {

@@ -2,7 +2,7 @@
 
 use super::args::RepositoryArgs;
 use super::copies::{self, Copy, step};
-use super::parts::{self, PartArgs};
+use super::parts::{self, Consent, PartArgs};
 use super::source::{Backups, Source};
 use crate::api::full_body;
 use crate::api::{Client, find_clusters};
@@ -16,13 +16,15 @@ use bramble_core::units::format_size;
 use bramble_io::backup::{self, Backup};
 use bramble_protocol::backup::{BackupItem, ItemKind, backup_id};
 use bramble_protocol::native::{DataItemList, DataItemView};
-use bramble_protocol::native::{RestoreView, SavedBackup};
+use bramble_protocol::native::{RestoreView, RestoredAccess, SavedBackup};
 use bramble_protocol::operations as op;
 use clap::Args;
 use indicatif::ProgressBar;
 use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+
+pub use super::confirm::describe as describe_access;
 
 #[derive(Args, Debug)]
 pub struct RestoreArgs {
@@ -40,6 +42,12 @@ pub struct RestoreArgs {
     /// Confirm that the old masters are permanently stopped, or that data is replaced
     #[arg(long)]
     pub yes: bool,
+    /// Give the backup's nodes, passwords and tokens access at once, although they may have been revoked since
+    #[arg(long, conflicts_with = "part")]
+    pub confirm: bool,
+    /// Restore even if the data seems too large for its disk, as with sparse files
+    #[arg(long)]
+    ignore_space: bool,
     /// Choose the node that takes the place of an old node (repeatable)
     #[arg(long, value_name = "OLD=NEW", requires = "all")]
     node_map: Vec<String>,
@@ -73,8 +81,14 @@ pub async fn run(global: &GlobalArgs, args: RestoreArgs) -> Result<u8> {
     if !args.all {
         let list = client.data_items().await?;
         let backups = backups.select(args.backup.as_deref(), &list.cluster)?;
-        return Box::pin(parts::restore(client, global, (&backups, &list), &args.part, args.yes))
-            .await;
+        return Box::pin(parts::restore(
+            client,
+            global,
+            (&backups, &list),
+            &args.part,
+            Consent { yes: args.yes, ignore_space: args.ignore_space },
+        ))
+        .await;
     }
     backups.start_at(args.backup.as_deref(), "")?;
     let (state, source) = backups.with_state(&backups.entries[0]).await?;
@@ -139,13 +153,23 @@ impl Restore<'_> {
             if !plan.has_apps {
                 self.record(args.path.as_deref(), &pending).await?;
             }
+            if args.confirm {
+                let access = self.client.call(op::ConfirmRestore::new()).await?.parse()?;
+                note!("{}", describe_access(&access, true).trim_end());
+            }
+            if !args.ignore_space {
+                copies::check_space(self.client, &pending, None).await?;
+            }
             copies::restore_all(self.client, &pending, |_| Ok(())).await?;
             anyhow::Ok(missing)
         };
         let missing = resumable.await.context(
             "the restore is incomplete; run the same command to resume it, or name an older backup",
         )?;
-        self.report(global, &plan, &missing)?;
+        // The previous release lets nothing wait.
+        let waiting = self.client.call(op::GetRestoredAccess::new()).await.ok();
+        let waiting = waiting.map(|response| response.parse()).transpose()?.unwrap_or_default();
+        self.report(global, &plan, &missing, &waiting)?;
         Ok(u8::from(!missing.is_empty()))
     }
 
@@ -283,11 +307,17 @@ impl Restore<'_> {
         Ok(rejected)
     }
 
-    fn report(&self, global: &GlobalArgs, plan: &RestoreView, missing: &[String]) -> Result<()> {
+    fn report(
+        &self,
+        global: &GlobalArgs,
+        plan: &RestoreView,
+        missing: &[String],
+        waiting: &RestoredAccess,
+    ) -> Result<()> {
         if global.json {
             return print_json(&serde_json::json!({
                 "cluster": self.state.cluster_id, "madeAt": self.source.made_at(), "apps": plan.apps, "jobs": plan.jobs,
-                "nodes": plan.nodes, "warnings": plan.warnings, "missing": missing,
+                "nodes": plan.nodes, "warnings": plan.warnings, "missing": missing, "unconfirmed": waiting,
             }));
         }
         missing.iter().for_each(|what| note!("bramble: {what}"));
@@ -296,6 +326,7 @@ impl Restore<'_> {
             "{extent} the cluster as of {}. Its apps are starting; see `bramble status`\n",
             self.source.made_at()
         ))?;
+        print(&describe_access(waiting, false))?;
         if plan.has_schedule {
             print(
                 "scheduled backups are paused. Check your data, then run `bramble backup resume`\n",

@@ -187,21 +187,25 @@ async fn list(client: &Client, global: &GlobalArgs, all: bool) -> Result<()> {
     if global.json {
         return print_json(&serde_json::to_value(stored)?);
     }
-    let mut table = Table::new(if all {
+    let has_status = all || stored.iter().any(|backup| backup.damaged);
+    let mut table = Table::new(if has_status {
         &["ID", "RESTIC HOST", "STATUS", "LACKS"]
     } else {
         &["ID", "RESTIC HOST"]
     });
     for backup in stored {
         let missing: Vec<&str> = backup.missing.iter().map(|item| &*item.name).collect();
-        let extent =
-            [if backup.partial { "partial" } else { "complete" }.into(), missing.join(", ")];
-        table.row(
-            [backup.id, backup.host]
-                .into_iter()
-                .chain(extent.into_iter().filter(|_| all))
-                .collect(),
-        );
+        let status = match backup {
+            StoredBackup { damaged: true, .. } => "damaged",
+            StoredBackup { partial: true, .. } => "partial",
+            _ => "complete",
+        };
+        let lacks = missing.join(", ");
+        let mut row = vec![backup.id, backup.host];
+        if has_status {
+            row.extend([status.into(), lacks]);
+        }
+        table.row(row);
     }
     table.print()
 }

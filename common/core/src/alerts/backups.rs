@@ -2,7 +2,8 @@
 
 use super::{Alert, AlertKind, AlertSubject};
 use crate::model::{
-    DataItem, HostDirectory, Offer, SkippedPath, State, TaskState, Time, missing_path_message,
+    DataItem, HostDirectory, ItemState, Offer, RESTORE_OUTCOME_MS, SkippedPath, State, TaskState,
+    Time, missing_path_message,
 };
 use crate::remedy::{Operation, Remedy};
 
@@ -66,15 +67,59 @@ pub(super) fn undecided_paths(state: &State) -> Option<Alert> {
     ))
 }
 
-/// Returns an alert for each path for which apps wait.
+pub(super) fn unconfirmed(state: &State) -> Option<Alert> {
+    let what = "the nodes, passwords and tokens of the restored backup have no access yet";
+    let remedy = Remedy::run("review and confirm them", Operation::ConfirmRestore);
+    (!state.unconfirmed.is_empty())
+        .then(|| AlertSubject::Cluster.alert(AlertKind::RestoreUnconfirmed, what, remedy))
+}
+
+/// Returns an alert for each failed restore after which the item's apps continue with their data.
+pub(super) fn failed_restores(state: &State, now: Time) -> impl Iterator<Item = Alert> {
+    state.restores.iter().filter_map(move |(item, intent)| {
+        let failure = state.restore_failure(item)?;
+        let is_recent = now.since_ms(intent.requested_at) < RESTORE_OUTCOME_MS;
+        (is_recent && !state.item_record(item).state.awaits_restore()).then(|| {
+            let again = Operation::RestoreItem { item: item.clone(), directory: None };
+            AlertSubject::Cluster.alert(
+                AlertKind::RestoreFailed,
+                format!("{item} keeps its data, because its restore failed: {failure}"),
+                Remedy::run("fix the cause, and try again", again),
+            )
+        })
+    })
+}
+
+/// Describes the wait of an item for its data, without naming the item.
+pub(super) fn wait_of(state: &State, item: &DataItem) -> (String, Remedy) {
+    if state.pending_restore(item).is_some() {
+        let skip = Operation::SkipData { item: item.clone() };
+        let remedy = Remedy::outside("wait for it").and_run("or start without that data", skip);
+        return ("is being restored from a backup".into(), remedy);
+    }
+    let what = match state.restore_failure(item) {
+        Some(failure) => format!("waits for its data, because its restore failed: {failure}"),
+        None if state.item_record(item).state == ItemState::Stale => {
+            "waits for its data from a backup, because its node has started from an older image of its disk".into()
+        }
+        None => "waits for its data from a backup".into(),
+    };
+    (what, restore_remedy(state, item))
+}
+
+/// Returns an alert for each path for which apps wait, or which a project that is down has lost.
 pub(super) fn awaited_paths(state: &State, offers: &[Offer]) -> impl Iterator<Item = Alert> {
-    state.awaited_paths().filter(|path| state.apps_mounting(path).next().is_some()).map(|path| {
+    state.awaited_paths().filter_map(|path| {
         let item = DataItem::Path(path.clone());
-        AlertSubject::Cluster.alert(
+        if state.item_record(&item).apps.is_empty() {
+            state.apps_mounting(path).next()?;
+        }
+        let (what, remedy) = wait_of(state, &item);
+        Some(AlertSubject::Cluster.alert(
             AlertKind::VolumeUnavailable,
-            format!("{item} waits for its data from a backup"),
-            namesake_remedy(state, offers, path).unwrap_or_else(|| restore_remedy(state, &item)),
-        )
+            format!("{item} {what}"),
+            namesake_remedy(state, offers, path).unwrap_or(remedy),
+        ))
     })
 }
 
@@ -83,12 +128,12 @@ pub(super) fn missing_paths(state: &State) -> impl Iterator<Item = Alert> {
     state.instances.unsettled().filter_map(|instance| {
         let task = instance.task.as_ref().filter(|task| task.state == TaskState::Staging)?;
         let app = &state.apps.get(&instance.app_id)?.app;
-        let required = state.required_host_paths(app, &task.host);
+        let required = state.required_host_paths(app, &task.agent_id);
         let mut paths = app.host_paths().chain(required.iter().map(String::as_str));
         let path = paths.find(|path| task.message == missing_path_message(path))?;
         let directory =
             HostDirectory { node: task.host.clone(), path: path.trim_end_matches('/').into() };
-        let is_item = state.written_host_directories().contains_key(&directory);
+        let is_item = state.used_host_directories().contains(&directory);
         let item = DataItem::Path(directory);
         let remedy = if is_item {
             Remedy::outside("mount its disk").and(restore_remedy(state, &item))
@@ -103,14 +148,14 @@ pub(super) fn missing_paths(state: &State) -> impl Iterator<Item = Alert> {
 /// Advises removing a new node that has the name of the node with the path. The latter must be
 /// connected: after `reset-identity`, it counts as reachable for a while, but the new node has its disk.
 fn namesake_remedy(state: &State, offers: &[Offer], path: &HostDirectory) -> Option<Remedy> {
-    let holder = state.item_record(&DataItem::Path(path.clone())).intact_on?;
+    let holder = state.item_record(&DataItem::Path(path.clone())).holder?;
     offers.iter().find(|offer| offer.agent_id == holder)?;
     let new = state.agents_awaiting(path).next()?;
     let purpose = "two nodes have that name, and the older one has the data. Remove the other";
     Some(Remedy::run(purpose, Operation::remove_node(new)))
 }
 
-pub(super) fn restore_remedy(state: &State, item: &DataItem) -> Remedy {
+fn restore_remedy(state: &State, item: &DataItem) -> Remedy {
     let record = state.item_record(item);
     let is_pinned_to = |node: &&str| {
         let volume = state.volume_named(&item.to_string()).map(|(id, _)| id);
@@ -118,8 +163,10 @@ pub(super) fn restore_remedy(state: &State, item: &DataItem) -> Remedy {
     };
     let needed =
         item.path().map(|path| path.node.as_str()).or(record.former_node().filter(is_pinned_to));
+    let skip = Operation::SkipData { item: item.clone() };
     if let Some(node) = needed.filter(|node| state.agent_named(node).is_none()) {
-        return Remedy::run("join a node, and let it take over", Operation::replace_node(node));
+        return Remedy::run("join a node, and let it take over", Operation::replace_node(node))
+            .and_run("or give that data up", skip);
     }
     let from = |directory| Operation::RestoreItem { item: item.clone(), directory };
     let restore = match record.directory {
@@ -129,14 +176,12 @@ pub(super) fn restore_remedy(state: &State, item: &DataItem) -> Remedy {
         }
         _ => from(None),
     };
-    let skip = Operation::SkipData { item: item.clone() };
-    match item {
-        DataItem::Volume(_) => {
-            Remedy::run("restore it", restore).and_run("to start without that data", skip)
+    let alternative = match item {
+        _ if record.state.is_provisioned() && record.state.awaits_restore() => {
+            "to continue with the data that the node has"
         }
-        DataItem::Path(_) => Remedy::run("if its files are lost", restore).and_run(
-            "to keep the path as it is now, as after a reset of the node's identity",
-            skip,
-        ),
-    }
+        DataItem::Volume(_) => "to start without that data",
+        DataItem::Path(_) => "to use the path as it is now, as when its own disk has been moved",
+    };
+    Remedy::run("restore it", restore).and_run(alternative, skip)
 }

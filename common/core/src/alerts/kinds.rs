@@ -130,6 +130,10 @@ alert_kinds! {
     BackupOverdue: "backup-overdue", Cluster, Short;
     /// Scheduled backups leave out a [host path](backups.md#host-paths) of more than 10 GB that is neither named nor excluded.
     BackupUndecided: "backup-undecided", Cluster, Short;
+    /// The [restore](backups.md#restoring-a-part) of an item has failed within the last day, and no client has seen that.
+    RestoreFailed: "restore-failed", Cluster, Immediate;
+    /// Nodes, passwords or tokens from a backup wait for a [confirmation](../guides/backup-and-recovery.md#confirm-a-restore).
+    RestoreUnconfirmed: "restore-unconfirmed", Cluster, Short;
     /// An image could not be [copied](images.md#spare-copies), although no registry has it or a volume's
     /// replica needs it.
     ImageSingleCopy: "image-single-copy", Cluster, Short;
@@ -160,6 +164,8 @@ alert_kinds! {
     AppPending: "app-waits", Workload, Short;
     /// An app waits for a [host path](backups.md#host-paths) that is missing on its node.
     PathMissing: "path-missing", Cluster, Short;
+    /// A port is published on a host address that no reachable node has.
+    PortUnserved: "port-unserved", Cluster, Short;
     /// A [canary or blue/green deployment](../guides/deployments.md#canary-deployments) is waiting
     /// for `promote` or `withdraw`.
     AwaitingPromotion: "waits-for-you", Workload, Short;

@@ -157,8 +157,11 @@ pub fn derived_alerts(state: &State, offers: &[Offer], now: Moment) -> Vec<Alert
     let mut alerts = nodes::alerts(state, offers);
     alerts.extend(workloads::alerts(state, now.cluster_time));
     alerts.extend(routes::alerts(state, now.cluster_time));
+    alerts.extend(routes::unserved_addresses(state, offers));
     alerts.extend(backups::alert(state, now.date));
     alerts.extend(backups::undecided_paths(state));
+    alerts.extend(backups::unconfirmed(state));
+    alerts.extend(backups::failed_restores(state, now.cluster_time));
     alerts.extend(backups::missing_paths(state));
     alerts.extend(backups::awaited_paths(state, offers));
     alerts.extend(tokens::alerts(state, now));

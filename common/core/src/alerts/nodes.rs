@@ -29,6 +29,12 @@ pub(super) fn alerts(state: &State, offers: &[Offer]) -> Vec<Alert> {
             if !has_successor {
                 return Remedy::outside("check its power and network");
             }
+            if state.disks.contains_key(id) {
+                let purpose =
+                    "a new node has its name, but not its current disk. To restore its data there";
+                return Remedy::run(purpose, Operation::replace_node(id.as_str()))
+                    .and(Remedy::outside("otherwise, check its power and network"));
+            }
             let purpose = "a new node has its name. If that is the same host with a new identity, let it take over the \
                 volumes on its disk";
             Remedy::run(purpose, Operation::remove_node(id))
@@ -47,6 +53,7 @@ pub(super) fn alerts(state: &State, offers: &[Offer]) -> Vec<Alert> {
                     .and_run("to remove it permanently", Operation::remove_node(argument));
                 alerts.push(node.alert(Kind::NodeUnreachable, "node is unreachable", remedy));
             }
+            None if state.is_unconfirmed(id) => {}
             None => {
                 let what = "node is not connected to the leader";
                 alerts.push(node.alert(Kind::NodeDisconnected, what, remedy()));

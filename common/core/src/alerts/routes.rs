@@ -1,7 +1,7 @@
-//! Alerts about HTTP routes.
+//! Alerts about HTTP routes and published ports.
 
 use super::{Alert, AlertKind, AlertSubject};
-use crate::model::{State, Time};
+use crate::model::{Offer, State, Time};
 use crate::remedy::{Operation, Remedy};
 use crate::services::{Backend, Readiness, TableBuilder, routes};
 
@@ -17,6 +17,33 @@ pub(super) fn alerts(state: &State, now: Time) -> Vec<Alert> {
         )
     });
     shadowed.chain(authentication_alerts(state, now)).collect()
+}
+
+/// Returns an alert for each app with a port on a host address that no node has.
+pub(super) fn unserved_addresses(state: &State, offers: &[Offer]) -> Vec<Alert> {
+    // A node that has just connected, or is about to, may have the address.
+    let reporting = offers.iter().filter(|offer| !offer.vitals.addresses.is_empty());
+    if reporting.count() < state.agents.values().filter(|agent| agent.reachable).count() {
+        return Vec::new();
+    }
+    let is_served = |address: &::core::net::Ipv4Addr| {
+        address.is_loopback()
+            || state.settings.cluster_address == Some(*address)
+            || offers.iter().any(|offer| offer.vitals.addresses.contains(address))
+    };
+    let running = state.apps.values().map(|record| &record.app).filter(|app| app.instances > 0);
+    let alerts = running.filter_map(|app| {
+        let mut addresses = crate::services::bound_addresses(app);
+        let address = addresses.find(|address| !is_served(address))?;
+        Some(AlertSubject::App(app.id.clone()).alert(
+            AlertKind::PortUnserved,
+            format!("a port is published on {address}, but no reachable node has that address"),
+            Remedy::outside("give a node that address").and(Remedy::edit(
+                "or publish the port on another one, such as the cluster address",
+            )),
+        ))
+    });
+    alerts.collect()
 }
 
 fn authentication_alerts(state: &State, now: Time) -> Vec<Alert> {

@@ -104,7 +104,7 @@ impl VolumeFacts<'_> {
         let state = self.state;
         let is_settled = |volume: &VolumeRecord| {
             let in_sync = |node: &AgentId| volume.replica_state(node) == Some(ReplicaState::InSync);
-            volume.provisioned
+            volume.state.is_provisioned()
                 && volume.operation.is_none()
                 && degradation(state, volume).is_none()
                 && volume
@@ -133,13 +133,14 @@ impl VolumeFacts<'_> {
 
     fn unavailable(self, id: &VolumeId, volume: &VolumeRecord) -> Option<Alert> {
         let Self { state, reports, now, .. } = self;
-        if volume.awaits_restore {
+        if volume.state.awaits_restore() {
             let subject = AlertSubject::Volume(volume.name.clone());
-            let remedy =
-                super::backups::restore_remedy(state, &DataItem::Volume(volume.name.clone()));
+            let item = DataItem::Volume(volume.name.clone());
             // Only an import creates a volume that waits, and that no node or backup has had.
-            let record = state.item_record(&DataItem::Volume(volume.name.clone()));
+            let record = state.item_record(&item);
             if record.former_nodes.is_empty()
+                && record.state != crate::model::ItemState::Stale
+                && !state.restores.contains_key(&item)
                 && record.saved_at().is_none()
                 && state.restore.is_none()
             {
@@ -154,21 +155,21 @@ impl VolumeFacts<'_> {
                     remedy,
                 ));
             }
-            return Some(subject.alert(
-                Kind::VolumeUnavailable,
-                "it waits for its data from a backup",
-                remedy,
-            ));
+            let (what, remedy) = super::backups::wait_of(state, &item);
+            return Some(subject.alert(Kind::VolumeUnavailable, format!("it {what}"), remedy));
         }
         if let Some(old) = volume.silent_owner(state, reports, id)
             && let Some(new) = rejoined_owner(reports, id, volume)
+            && !state.has_older_image_of(new, old)
         {
             return Some(rejoin(state, &volume.name, old, new));
         }
-        let owner =
-            volume.node.as_ref().filter(|_| volume.provisioned && volume.replication.is_some())?;
+        let owner = volume
+            .node
+            .as_ref()
+            .filter(|_| volume.state.is_provisioned() && volume.replication.is_some())?;
         let (name, host) = (&volume.name, state.agent_name(owner));
-        if volume.is_reverted {
+        if volume.state.is_reverted() {
             return Some(reversion(state, id, name, &host));
         }
         let (cause, force) = if volume.silent_owner(state, reports, id).is_some() {
@@ -206,10 +207,15 @@ impl VolumeFacts<'_> {
 
 fn rejoin(state: &State, name: &str, old: &AgentId, new: &AgentId) -> Alert {
     let (owner, host) = (state.agent_name(old), state.agent_name(new));
+    let take_over = if state.has_disk_of(new, old) {
+        Operation::ReplaceNode { node: old.to_string(), successor: Some(new.to_string()) }
+    } else {
+        Operation::remove_node(old)
+    };
     AlertSubject::Volume(name.into()).alert(
         Kind::VolumeUnavailable,
         format!("its owner {owner} is unreachable, and the node {host} has joined with that disk"),
-        Remedy::run("unless that disk is a clone, continue with it", Operation::remove_node(old)),
+        Remedy::run("unless that disk is a clone, continue with it", take_over),
     )
 }
 

@@ -165,7 +165,7 @@ pub fn degradation(state: &State, volume: &VolumeRecord) -> Option<String> {
     {
         return Some(failure.message.clone());
     }
-    if !volume.provisioned || volume.format != VolumeFormat::Btrfs {
+    if !volume.state.is_provisioned() || volume.format != VolumeFormat::Btrfs {
         return None;
     }
     let problem = volume.active_replicas().find_map(|(agent_id, replica)| {

@@ -121,38 +121,43 @@ pub fn plan_backup(state: &State, options: &BackupOptions) -> Result<BackupPlan,
     Ok(plan)
 }
 
-/// Describes the bound paths of services that `down` has removed. Their nodes may no longer permit them.
+/// Describes the bound paths of projects that went down before the cluster recorded their paths.
 fn unmounted_paths(state: &State) -> BTreeSet<String> {
-    let specs = state.projects.values().map(|record| &record.spec);
     let mut omitted = BTreeSet::new();
-    for spec in specs.filter(|spec| spec.local_paths == LocalPaths::Bind) {
+    for (id, project) in &state.projects {
+        let spec = &project.spec;
+        let mut records = state.path_records().map(|(_, record)| record);
+        let is_recorded = records.any(|it| it.project.as_ref() == Some(id) && !it.apps.is_empty());
+        if spec.local_paths != LocalPaths::Bind || is_recorded {
+            continue;
+        }
         let removed = spec.services.iter().filter(|(id, _)| !state.apps.contains_key(*id));
         omitted.extend(removed.flat_map(|(_, service)| &service.pin).map(|node| {
-            format!(
-                "any bound paths on {node} of the services of {} that are down. Their last backup is kept",
-                spec.name
-            )
+            format!("any bound paths on {node} of the services of {} that are down", spec.name)
         }));
     }
     omitted
 }
 
-/// Returns the host paths that a backup would copy for the first time, although the user has not named them.
+/// Returns the host paths that their nodes examine before a backup: those without a copy, and those of projects that
+/// are down, whose directories may have been deleted.
 pub fn paths_to_survey(state: &State, options: &BackupOptions) -> Vec<(AgentId, HostDirectory)> {
-    let directories = state.written_host_directories().into_keys().filter(|directory| {
+    let directories = state.used_host_directories().into_iter().filter(|directory| {
         let record = state.item_record(&DataItem::Path(directory.clone()));
-        record.saved_at().is_none() && !record.awaits_restore && !options.excludes(directory)
+        (record.saved_at().is_none() || !is_used(state, directory))
+            && !record.state.awaits_restore()
+            && !options.excludes(directory)
     });
     directories
-        .filter_map(|directory| Some((state.agent_named(&directory.node)?.id.clone(), directory)))
+        .filter_map(|directory| Some((state.agent_with(&directory)?.id.clone(), directory)))
         .filter(|(agent_id, _)| state.agent_supports(agent_id, Gate::KnownData))
         .collect()
 }
 
+/// Whether an app that exists has kept data in a path.
 fn is_used(state: &State, directory: &HostDirectory) -> bool {
-    let apps = state.apps.values().filter(|record| record.app.is_confined_to(&directory.node));
-    let mut paths = apps.flat_map(|record| &record.used_host_paths);
-    paths.any(|path| Path::new(path) == Path::new(&directory.path))
+    let record = state.backup_items.get(&DataItem::Path(directory.clone()));
+    record.is_some_and(|record| record.apps.iter().any(|app| state.apps.contains_key(app)))
 }
 
 /// Explains why a backup leaves out a host path that holds data.
@@ -162,7 +167,7 @@ fn omission(
     directory: &HostDirectory,
 ) -> Option<&'static str> {
     let repository = state.backups.as_ref().map(|backups| &backups.settings.repository);
-    let agent = state.agent_named(&directory.node);
+    let agent = state.agent_with(directory);
     if options.host_directories.contains(directory) {
         None
     } else if options.excludes(directory) {
@@ -223,7 +228,8 @@ fn writers(state: &State, HostDirectory { node, path }: &HostDirectory) -> BTree
     let apps = state.apps.values().map(|record| &record.app);
     let writes = |app: &App| {
         if state.supports(Gate::KnownData) {
-            app.is_confined_to(node) && app.written_paths().any(overlaps)
+            let has_run_here = || state.paths_of(app).any(|(directory, _)| directory.node == *node);
+            app.written_paths().any(overlaps) && (app.is_confined_to(node) || has_run_here())
         } else {
             app.pinned_node() == Some(node) && app.written_bound_paths().any(overlaps)
         }
@@ -288,7 +294,7 @@ impl Planner<'_> {
         let pauses = choice == Some(PlainVolumeCopy::Pause);
         let method = if pauses { CopyMethod::Paused } else { CopyMethod::Live };
         let planned = PlannedItem::new(state, item, directory.node.clone(), method);
-        let Some(agent) = state.agent_named(&directory.node) else {
+        let Some(agent) = state.agent_with(directory) else {
             return self
                 .plan
                 .unavailable
@@ -322,7 +328,8 @@ impl Planner<'_> {
     fn add_volumes(&mut self) {
         let (state, options) = (self.state, self.options);
         let is_included = |volume: &VolumeRecord| {
-            (volume.has_data() || volume.awaits_restore) && !options.exclude.contains(&volume.name)
+            (volume.has_data() || volume.state.awaits_restore())
+                && !options.exclude.contains(&volume.name)
         };
         let (users, mut visited) = (state.apps_by_volume(), BTreeSet::new());
         for (first, volume) in state.volumes.iter().filter(|(_, volume)| is_included(volume)) {
@@ -379,9 +386,9 @@ impl Planner<'_> {
                 node.clone(),
                 method,
             );
-            let checked = match owner.filter(|_| !volume.awaits_restore) {
+            let checked = match owner.filter(|_| !volume.state.awaits_restore()) {
                 None => Err(ItemError::AwaitsRestore),
-                Some(_) if volume.is_reverted => Err(ItemError::Reverted),
+                Some(_) if volume.state.is_reverted() => Err(ItemError::Reverted),
                 Some(owner) => self.check_node(owner, pauses && is_running),
             };
             match checked {
@@ -426,10 +433,7 @@ fn outside_data(state: &State, app: &App, options: &BackupOptions) -> Vec<String
     let nodes: BTreeSet<String> = tasks.map(|task| state.agent_name(&task.agent_id)).collect();
     let paths = if app.is_pod() {
         Vec::from_iter(app.host_paths())
-    } else if state.supports(Gate::KnownData)
-        && app.confined_node().is_some()
-        && state.apps.contains_key(&app.id)
-    {
+    } else if state.supports(Gate::KnownData) && state.apps.contains_key(&app.id) {
         Vec::new()
     } else {
         Vec::from_iter(app.host_data_paths())

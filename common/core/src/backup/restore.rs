@@ -3,11 +3,12 @@
 use super::RestorePlanError;
 use super::placement::{self, RestoreRequest, Successors};
 use crate::command::{Rejection, RestoredRecord};
+use crate::level::Gate;
 use crate::model::{
     Agent, AgentId, AppRecord, Goal, Instance, Reservation, RetainedData, State, Time,
     VolumeFormat, VolumeId, VolumeRecord, VolumeRetention,
 };
-use crate::model::{ClusterSettings, NodeSettings};
+use crate::model::{ClusterSettings, DataItem, HostDirectory, ItemRecord, ItemState, NodeSettings};
 use crate::remedy::Operation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +30,7 @@ pub struct RestorePlan {
 
 impl State {
     fn awaits_any_restore(&self) -> bool {
-        self.volumes.values().any(|volume| volume.awaits_restore)
+        self.volumes.values().any(|volume| volume.state.awaits_restore())
             || self.awaited_paths().next().is_some()
     }
 
@@ -87,6 +88,10 @@ pub fn plan_restore(
     let saved_proxies = saved.settings.trusted_proxies.clone();
     saved.settings = restored_settings(&state.settings, &saved.settings, &successors);
     let mut records = cluster_records(&saved, &successors);
+    records.extend(user_records(state, &saved));
+    if state.supports(Gate::KnownData) {
+        records.extend(path_records(&saved, &successors));
+    }
     for record in &records {
         if let RestoredRecord::Agent(id, settings) = record {
             target.agent_settings.entry(id.clone()).or_insert_with(|| settings.clone());
@@ -115,7 +120,7 @@ pub fn plan_restore(
         state.volumes.values().filter(|volume| saved.volume_named(&volume.name).is_none());
     let pending_volumes = planned
         .chain(only_here)
-        .filter(|volume| volume.awaits_restore)
+        .filter(|volume| volume.state.awaits_restore())
         .map(|volume| volume.name.clone())
         .collect();
     if state.restore.as_ref().is_some_and(|restore| restore.backup != request.backup) {
@@ -162,6 +167,41 @@ fn restored_settings(
     }
 }
 
+fn user_records(state: &State, saved: &State) -> Vec<RestoredRecord> {
+    let users = saved.users.clone().into_iter().map(|(name, mut user)| {
+        if !state.supports(Gate::KnownData) {
+            return RestoredRecord::User(name, user);
+        }
+        // The backup may be of a cluster that had not confirmed its own restore.
+        if let Some(held) = saved.unconfirmed.credentials.get(&name).cloned() {
+            user.password = user.password.or(held.password);
+            user.tokens.extend(held.tokens);
+        }
+        RestoredRecord::UnconfirmedUser(name, user)
+    });
+    users.collect()
+}
+
+/// Expects each path that has held data on the successor of its node, where apps wait if it is missing. An earlier
+/// record takes the place of this one for a path that the backup has.
+fn path_records(saved: &State, successors: &Successors<'_>) -> Vec<RestoredRecord> {
+    let used = saved.path_records().filter(|(_, record)| !record.apps.is_empty());
+    let records = used.filter_map(|(old, record)| {
+        let new = successors.get(&old.node)?;
+        let item = DataItem::Path(HostDirectory { node: new.name.clone(), ..old.clone() });
+        let record = ItemRecord {
+            state: ItemState::Present,
+            holder: Some(new.id.clone()),
+            apps: record.apps.clone(),
+            project: record.project.clone(),
+            former_nodes: vec![old.node.clone()],
+            ..ItemRecord::default()
+        };
+        Some(RestoredRecord::Item(item, record))
+    });
+    records.collect()
+}
+
 /// Returns the records that do not depend on the placement of volumes.
 fn cluster_records(saved: &State, successors: &Successors<'_>) -> Vec<RestoredRecord> {
     use RestoredRecord as Record;
@@ -170,7 +210,7 @@ fn cluster_records(saved: &State, successors: &Successors<'_>) -> Vec<RestoredRe
     records.extend(saved.agent_settings.iter().filter_map(|(id, settings)| {
         Some(Record::Agent(successors.get(&saved.agent_name(id))?.id.clone(), settings.clone()))
     }));
-    records.extend(saved.users.clone().into_iter().map(|(name, user)| Record::User(name, user)));
+
     records.extend(saved.roles.clone().into_iter().map(|(name, role)| Record::Role(name, role)));
     records.extend(saved.callbacks.iter().cloned().map(Record::Callback));
     let networks = saved.overlay.networks.clone();
@@ -306,7 +346,7 @@ impl Workloads<'_> {
             node: self.owners.get(id).map(|owner| owner.id.clone()),
             format: if saved.needs_btrfs() { VolumeFormat::Btrfs } else { VolumeFormat::Directory },
             epoch: saved.epoch.saturating_add(EPOCH_JUMP),
-            awaits_restore: saved.has_data() || saved.awaits_restore,
+            state: if saved.has_data() { ItemState::Lost } else { volume.state },
             last_move: None,
             backed_up_at: None,
             ..volume

@@ -48,8 +48,6 @@ pub enum BackupChange {
     Verified(Verification),
     /// Replaces [`crate::model::State::skipped_paths`].
     Surveyed(std::collections::BTreeMap<DataItem, crate::model::SkippedPath>),
-    /// Replaces the [`crate::model::AppRecord::used_host_paths`] of these apps.
-    PathsUsed(std::collections::BTreeMap<crate::model::AppId, std::collections::BTreeSet<String>>),
     /// Stops the tasks that mount a path, until it is released.
     Hold(crate::model::HostDirectory),
     /// Lets tasks use an item with the data that it has now.
@@ -65,7 +63,20 @@ pub enum BackupChange {
         /// The host paths of the lost node that hold data.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         host_items: Vec<crate::model::HostItem>,
+        /// Also removes the lost node.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        removal: Option<Removal>,
+        /// Makes the leader restore the waiting items from their newest copies in the scheduled backups.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        restores: bool,
     },
+}
+
+/// The join token that replaces the present one when a node is removed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Removal {
+    pub join_secret_sha256: String,
+    pub sealed: crate::model::SealedToken,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +89,8 @@ pub enum RestoredRecord {
     Settings(ClusterSettings),
     Agent(AgentId, AgentSettings),
     User(String, User),
+    /// A user whose password and tokens wait for a confirmation.
+    UnconfirmedUser(String, User),
     Role(String, RoleSettings),
     Callback(String),
     Network(String, NetworkRecord),

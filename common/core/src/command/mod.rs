@@ -3,14 +3,16 @@
 mod app;
 mod backup;
 mod framework;
+mod item;
 mod kv;
 mod project;
 mod rejection;
 mod volume;
 
 pub use app::{AppChange, GroupChange};
-pub use backup::{BackupChange, RestoredRecord};
+pub use backup::{BackupChange, Removal, RestoredRecord};
 pub use framework::{ExecutorLaunch, FrameworkChange, FrameworkRejection, TaskLaunch};
+pub use item::ItemChange;
 pub use kv::{KeyCondition, KeyContent, KeyError, KeyErrorKind, KeyOperation, KeyWrite, KvCommand};
 pub use project::{ProjectChange, ProjectCommit, ProjectRejection};
 pub use rejection::Rejection;
@@ -251,6 +253,19 @@ pub enum Command {
     ReplaceKeys {
         keys: Box<NewKeys>,
     },
+    /// An agent has started on this disk. If it is the current disk of an earlier agent with the same name, the agent
+    /// takes that one's place.
+    RecordDisk {
+        agent_id: AgentId,
+        stamp: DiskStamp,
+    },
+    /// The disk of a removed agent is in other hands, and must not get its items back.
+    ForgetDisk {
+        agent_id: AgentId,
+    },
+    ChangeItems(ItemChange),
+    /// Grant the access that has waited since a restore.
+    ConfirmRestore,
     /// Make the leader replace the keys.
     RequestRotation,
     /// A member has stored its certificate from this CA.

@@ -1,8 +1,9 @@
 //! The units of a backup, and what the cluster knows about their copies.
 
+use super::item_state::with_item_state;
 use super::{
-    AgentId, App, AppId, BackupOptions, GroupId, HostDirectory, NodeId, State, Time, Volume,
-    VolumeSource,
+    Agent, AgentId, App, AppId, BackupOptions, GroupId, HostDirectory, ItemEvent, ItemState,
+    NodeId, State, Time, Volume, VolumeSource,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,24 +21,27 @@ pub enum DataItem {
     Path(HostDirectory),
 }
 
-/// An item that has a backup, or whose node was lost.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ItemRecord {
-    /// When the last scheduled backup with the item began.
-    pub scheduled: Option<Time>,
-    /// The same for a backup in a directory, with that directory on the client's computer.
-    pub directory: Option<(Time, String)>,
-    /// The project that mounts the path.
-    pub project: Option<GroupId>,
-    /// Root's bind grants at and below the path. The successor of a lost node inherits them.
-    pub grants: Vec<PathGrant>,
-    /// The names of the lost nodes that had the data, latest first. Earlier backups have a path under those names.
-    pub former_nodes: Vec<String>,
-    /// No task mounts the path until it is restored. A volume's own record has such a flag.
-    pub awaits_restore: bool,
-    /// The node that still has the path, while only a new node with the same name waits for it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub intact_on: Option<AgentId>,
+with_item_state! {
+    /// The record of a path. For a volume, it only adds the backups and former nodes to the volume's own record.
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub struct ItemRecord {
+        /// When the last scheduled backup with the item began.
+        pub scheduled: Option<Time>,
+        /// The same for a backup in a directory, with that directory on the client's computer.
+        pub directory: Option<(Time, String)>,
+        /// The project that mounts the path.
+        pub project: Option<GroupId>,
+        /// Root's bind grants at and below the path. The successor of a lost node inherits them.
+        pub grants: Vec<PathGrant>,
+        /// The names of the lost nodes that had the data, latest first. Earlier backups have a path under those names.
+        pub former_nodes: Vec<String>,
+        /// The agent whose disk has the path. It may have been removed.
+        #[serde(default, skip_serializing_if = "Option::is_none", rename = "intact_on")]
+        pub holder: Option<AgentId>,
+        /// The apps that keep data in the path, including the services of a project that is down.
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        pub apps: BTreeSet<AppId>,
+    }
 }
 
 /// Root's permission for a group's apps to mount a path.
@@ -49,6 +53,31 @@ pub struct PathGrant {
 }
 
 impl ItemRecord {
+    pub(crate) fn apply(&mut self, event: ItemEvent) {
+        self.state.apply(event);
+        if !self.state.is_provisioned() {
+            self.holder = None;
+        }
+    }
+
+    /// Returns the state of a path for the tasks of one of the agents that have its node's name.
+    pub fn state_on(&self, agent_id: &AgentId) -> ItemState {
+        match (&self.holder, self.state) {
+            (Some(holder), ItemState::Present) if holder != agent_id => ItemState::Lost,
+            // Until the level rises, a path gets a holder only when it is lost for another agent.
+            (Some(holder), ItemState::Lost) if holder == agent_id => ItemState::Present,
+            (_, state) => state,
+        }
+    }
+
+    pub fn is_present_on(&self, agent_id: &AgentId) -> bool {
+        self.state == ItemState::Present && self.holder.as_ref() == Some(agent_id)
+    }
+
+    pub(crate) fn is_unused(&self) -> bool {
+        self.apps.is_empty() && self.saved_at().is_none() && !self.state.awaits_restore()
+    }
+
     /// Returns the node with which the data was last lost.
     pub fn former_node(&self) -> Option<&str> {
         self.former_nodes.first().map(String::as_str)
@@ -154,7 +183,7 @@ impl State {
             services.any(|service| !self.apps.contains_key(service))
         };
         let dormant = self.backup_items.iter().filter(|(_, record)| {
-            record.awaits_restore || record.project.as_ref().is_some_and(is_down)
+            record.state.awaits_restore() || record.project.as_ref().is_some_and(is_down)
         });
         let mut paths = options.host_directories.clone();
         paths.extend(dormant.filter_map(|(item, _)| item.path().cloned()));
@@ -168,27 +197,71 @@ impl State {
         volumes.chain(paths.into_iter().map(DataItem::Path)).collect()
     }
 
+    fn scheduled_options(&self) -> BackupOptions {
+        self.backups.as_ref().map(|backups| backups.settings.options.clone()).unwrap_or_default()
+    }
+
+    /// Returns the [`State::named_items`] of the scheduled backup.
+    pub(super) fn scheduled_items(&self) -> BTreeSet<DataItem> {
+        self.named_items(&self.scheduled_options())
+    }
+
     /// Like [`State::all_data_items`], without the host paths that have no record.
     pub(crate) fn recorded_items(&self) -> BTreeSet<DataItem> {
-        let mut options = self
-            .backups
-            .as_ref()
-            .map(|backups| backups.settings.options.clone())
-            .unwrap_or_default();
-        options
-            .host_directories
-            .extend(self.backup_items.keys().filter_map(DataItem::path).cloned());
+        let mut options = self.scheduled_options();
+        options.host_directories.extend(self.path_records().map(|(path, _)| path.clone()));
         self.named_items(&options)
     }
 
-    /// Returns an item's record, completed from that of its volume.
+    pub fn path_records(&self) -> impl Iterator<Item = (&HostDirectory, &ItemRecord)> {
+        // Volumes sort before all paths.
+        let first = DataItem::Path(HostDirectory { node: String::new(), path: String::new() });
+        self.backup_items.range(first..).filter_map(|(item, record)| Some((item.path()?, record)))
+    }
+
+    /// Returns the paths in which an app has kept data, and which it still mounts.
+    pub fn paths_of<'a>(
+        &'a self,
+        app: &'a App,
+    ) -> impl Iterator<Item = (&'a HostDirectory, &'a ItemRecord)> {
+        self.path_records().filter(|(directory, record)| {
+            record.apps.contains(&app.id)
+                && app.host_data_paths().chain(app.bound_paths()).any(|it| directory.contains(it))
+        })
+    }
+
+    /// Whether the disk with a path has left the cluster, or another node has taken the name of its node.
+    fn has_lost_holder(&self, directory: &HostDirectory, record: &ItemRecord) -> bool {
+        let is_replaced = |holder: &Agent| {
+            !holder.reachable && self.agent_named(&directory.node).is_some_and(|it| it.reachable)
+        };
+        record.state == ItemState::Present
+            && record.holder.as_ref().is_some_and(|id| self.agents.get(id).is_none_or(is_replaced))
+    }
+
+    /// Returns the agent that has a path, or that is to get it.
+    pub fn agent_with(&self, directory: &HostDirectory) -> Option<&Agent> {
+        let record = self.item_record(&DataItem::Path(directory.clone()));
+        match &record.holder {
+            Some(holder) if record.state == ItemState::Present => self.agents.get(holder),
+            _ => self.agent_named(&directory.node),
+        }
+    }
+
+    /// Returns an item's record, completed from that of its volume or its holder.
     pub fn item_record(&self, item: &DataItem) -> ItemRecord {
         let mut record = self.backup_items.get(item).cloned().unwrap_or_default();
-        if let DataItem::Volume(name) = item
-            && let Some((_, volume)) = self.volume_named(name)
-        {
-            (record.scheduled, record.awaits_restore) =
-                (volume.backed_up_at, volume.awaits_restore);
+        match item {
+            DataItem::Volume(name) => {
+                if let Some((_, volume)) = self.volume_named(name) {
+                    (record.scheduled, record.state) = (volume.backed_up_at, volume.state);
+                }
+            }
+            DataItem::Path(directory) if self.has_lost_holder(directory, &record) => {
+                record.state.apply(ItemEvent::Lose);
+                record.record_loss(&directory.node);
+            }
+            DataItem::Path(_) => {}
         }
         record
     }
@@ -204,8 +277,12 @@ impl State {
             .collect()
     }
 
-    /// Whether an agent has a path's data. A lost node and its successor can have the same name.
+    /// Whether an agent has a path's data. Until a task has used the path, that follows from the names of the agents.
     pub fn has_path(&self, agent_id: &AgentId, directory: &HostDirectory) -> bool {
+        let record = self.backup_items.get(&DataItem::Path(directory.clone()));
+        if let Some(record) = record.filter(|record| record.state.is_provisioned()) {
+            return record.holder.as_ref() == Some(agent_id);
+        }
         let namesakes: Vec<_> =
             self.agents.values().filter(|agent| agent.name == directory.node).collect();
         let Some(agent) = namesakes.iter().find(|agent| agent.id == *agent_id) else {
@@ -215,8 +292,8 @@ impl State {
         else {
             return true;
         };
-        let is_lost = match self.backup_items.get(&DataItem::Path(directory.clone())) {
-            Some(record) => record.awaits_restore,
+        let is_lost = match record {
+            Some(record) => record.state.awaits_restore(),
             None => {
                 let joined = self
                     .nodes
@@ -234,16 +311,26 @@ impl State {
 
     /// Returns the agents on which no task may mount a path that waits for a restore.
     pub fn agents_awaiting(&self, path: &HostDirectory) -> impl Iterator<Item = &AgentId> {
-        let intact_on = self.item_record(&DataItem::Path(path.clone())).intact_on;
+        let record = self.backup_items.get(&DataItem::Path(path.clone()));
         let named = self.agents.values().filter(|agent| agent.name == path.node);
-        named.map(|agent| &agent.id).filter(move |id| Some(*id) != intact_on.as_ref())
+        let named = named.map(|agent| &agent.id);
+        named.filter(move |id| record.is_some_and(|record| record.state_on(id).awaits_restore()))
     }
 
     pub fn awaited_paths(&self) -> impl Iterator<Item = &HostDirectory> {
-        self.backup_items
-            .iter()
-            .filter(|(_, record)| record.awaits_restore)
-            .filter_map(|(item, _)| item.path())
+        let awaited = self.path_records().filter(|(directory, record)| {
+            record.state.awaits_restore() || self.has_lost_holder(directory, record)
+        });
+        awaited.map(|(directory, _)| directory)
+    }
+
+    /// Returns the items that wait for a restore since the loss of the node with this name.
+    pub fn items_lost_with(&self, node: &str) -> Vec<DataItem> {
+        let is_lost = |item: &DataItem| {
+            let record = self.item_record(item);
+            record.state.awaits_restore() && record.former_node() == Some(node)
+        };
+        self.recorded_items().into_iter().filter(is_lost).collect()
     }
 
     pub fn apps_mounting<'a>(
@@ -258,10 +345,8 @@ impl State {
 
     /// Returns the instances of apps whose tasks mount a directory.
     pub fn instances_mounting(&self, directory: &HostDirectory) -> Vec<super::InstanceId> {
-        let tasks = self
-            .agent_named(&directory.node)
-            .into_iter()
-            .flat_map(|agent| self.tasks_on(&agent.id));
+        let tasks =
+            self.agent_with(directory).into_iter().flat_map(|agent| self.tasks_on(&agent.id));
         let users = tasks.map(|(instance, _)| instance).filter(|instance| {
             instance.owner.is_app()
                 && self.app_of(instance).is_some_and(|app| directory.is_mounted_by(app))

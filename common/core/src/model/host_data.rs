@@ -4,8 +4,8 @@
 
 use super::backup_item::top_level_group;
 use super::{
-    App, AppId, BackupOptions, DataItem, GroupId, HostDirectory, Scope, State, TaskState, Volume,
-    VolumeMode, is_time_zone_path,
+    AgentId, App, BackupOptions, DataItem, GroupId, HostDirectory, State, Volume, VolumeMode,
+    is_time_zone_path,
 };
 use crate::level::Gate;
 use serde::{Deserialize, Serialize};
@@ -57,12 +57,6 @@ impl App {
         written.filter(|path| self.may_hold_data(path)).map(|path| path.trim_end_matches('/'))
     }
 
-    /// Returns the host paths of a pinned app that may hold data, including the read-only ones.
-    fn pinned_host_paths(&self) -> Vec<&str> {
-        let paths = Vec::from_iter(self.host_paths().filter(|path| self.may_hold_data(path)));
-        if paths.is_empty() || self.confined_node().is_some() { paths } else { Vec::new() }
-    }
-
     fn may_hold_data(&self, host_path: &str) -> bool {
         let stateless = self.policy().stateless_paths();
         !is_system_path(host_path)
@@ -76,67 +70,18 @@ impl App {
 }
 
 impl State {
-    /// Returns the host paths with which a pinned app has run. If one is missing, its data is, so the
-    /// node must not create it.
-    pub fn used_host_paths<'a>(&self, app: &'a App) -> Vec<&'a str> {
-        let mut paths = app.pinned_host_paths();
-        let record = self.apps.get(&app.id);
-        paths.retain(|path| record.is_some_and(|record| record.used_host_paths.contains(*path)));
-        paths
-    }
-
-    /// Returns the paths that must exist before `app` starts on a node, because they have held data:
-    /// its own, and those of other apps and of backups that it would create.
-    pub fn required_host_paths(&self, app: &App, node: &str) -> BTreeSet<String> {
+    /// Returns the paths that have held data on an agent, and that a task of `app` would create if they were missing.
+    pub fn required_host_paths(&self, app: &App, agent_id: &AgentId) -> BTreeSet<String> {
         let own = Vec::from_iter(app.host_paths().filter(|path| app.may_hold_data(path)));
         if own.is_empty() {
             return BTreeSet::new();
         }
-        let users = self
-            .apps
-            .values()
-            .filter(|record| !record.used_host_paths.is_empty() && record.app.is_confined_to(node));
-        let used = users.flat_map(|record| self.used_host_paths(&record.app));
-        let saved = self
-            .backup_items
-            .iter()
-            .filter(|(_, record)| record.saved_at().is_some() && record.project.is_some());
-        let saved =
-            saved.filter_map(|(item, _)| item.path()).filter(|directory| directory.node == node);
-        used.chain(saved.map(|directory| directory.path.as_str()))
-            .filter(|path| own.iter().any(|own| Path::new(own).starts_with(path)))
-            .map(String::from)
-            .collect()
-    }
-
-    /// Returns the apps whose running tasks have host paths that are not recorded as used yet, each
-    /// with all paths of those tasks.
-    pub fn newly_used_host_paths(&self, scope: &Scope<AppId>) -> BTreeMap<AppId, BTreeSet<String>> {
-        let mut used = BTreeMap::new();
-        if !self.supports(Gate::KnownData) {
-            return used;
-        }
-        for record in scope.keys(self.apps.keys()).into_iter().filter_map(|id| self.apps.get(id)) {
-            if record
-                .app
-                .pinned_host_paths()
-                .iter()
-                .all(|path| record.used_host_paths.contains(*path))
-            {
-                continue;
-            }
-            let running = self.instances_of(&record.app.id).filter(|instance| {
-                instance.task.as_ref().is_some_and(|task| task.state == TaskState::Running)
-            });
-            let paths = running
-                .filter_map(|instance| self.app_of(instance))
-                .flat_map(App::pinned_host_paths);
-            let paths = BTreeSet::from_iter(paths.map(String::from));
-            if !paths.is_subset(&record.used_host_paths) {
-                used.insert(record.app.id.clone(), paths);
-            }
-        }
-        used
+        let held = self.path_records().filter(|(directory, record)| {
+            record.is_present_on(agent_id)
+                && record.project.is_some()
+                && own.iter().any(|path| directory.contains(path))
+        });
+        held.map(|(directory, _)| directory.path.clone()).collect()
     }
 
     /// Returns the host paths in which apps that are pinned to a node may keep data, each with such an app.
@@ -155,9 +100,22 @@ impl State {
         directories
     }
 
-    /// Returns the [`State::written_host_directories`] that are not known to hold no data.
+    /// Returns the [`State::written_host_directories`], and the paths in which other apps have kept data, unless a
+    /// service binds them now.
+    pub fn used_host_directories(&self) -> BTreeSet<HostDirectory> {
+        let bound = self.bound_directories();
+        let used = self.path_records().filter(|(directory, record)| {
+            let is_bound =
+                |it: &HostDirectory| it.node == directory.node && directory.contains(&it.path);
+            !record.apps.is_empty() && !bound.keys().any(is_bound)
+        });
+        let used = used.map(|(directory, _)| directory.clone());
+        self.written_host_directories().into_keys().chain(used).collect()
+    }
+
+    /// Returns the [`State::used_host_directories`] that are not known to hold no data.
     pub fn host_data_directories(&self) -> impl Iterator<Item = HostDirectory> {
-        let directories = self.written_host_directories().into_keys();
+        let directories = self.used_host_directories().into_iter();
         directories.filter(|directory| self.skipped_path(directory) != Some(SkippedPath::NotData))
     }
 
@@ -186,7 +144,10 @@ impl State {
     pub fn host_items(&self) -> Vec<HostItem> {
         let apps = self.written_host_directories();
         let item = |directory: HostDirectory| HostItem {
-            project: apps.get(&directory).and_then(|app| top_level_group(app.id.as_str())),
+            project: match apps.get(&directory) {
+                Some(app) => top_level_group(app.id.as_str()),
+                None => self.recorded_project(&DataItem::Path(directory.clone())),
+            },
             item: DataItem::Path(directory),
         };
         self.host_data_directories().map(item).collect()
@@ -194,7 +155,8 @@ impl State {
 
     pub fn skipped_path(&self, directory: &HostDirectory) -> Option<SkippedPath> {
         let item = DataItem::Path(directory.clone());
+        let skipped = *self.skipped_paths.get(&item)?;
         let was_saved = self.item_record(&item).saved_at().is_some();
-        if was_saved { None } else { self.skipped_paths.get(&item).copied() }
+        (!was_saved || skipped == SkippedPath::Missing).then_some(skipped)
     }
 }

@@ -16,6 +16,13 @@ impl<T> Default for Scope<T> {
 }
 
 impl<T: Clone + Ord> Scope<T> {
+    pub fn contains(&self, key: &T) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(keys) => keys.contains(key),
+        }
+    }
+
     pub fn is_all(&self) -> bool {
         matches!(self, Self::All)
     }

@@ -137,6 +137,12 @@ pub struct State {
     pub restore: Option<super::RestoreRecord>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub backup_items: BTreeMap<super::DataItem, super::ItemRecord>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub disks: BTreeMap<AgentId, super::DiskRecord>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub restores: BTreeMap<super::DataItem, super::RestoreIntent>,
+    #[serde(default, skip_serializing_if = "super::Unconfirmed::is_empty")]
+    pub unconfirmed: super::Unconfirmed,
     /// The host paths that the last backups have left out.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub skipped_paths: BTreeMap<super::DataItem, super::SkippedPath>,
@@ -189,9 +195,7 @@ pub struct AppRecord {
     /// The digest with which a task of the app first ran each image, by qualified name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub first_pulls: BTreeMap<String, String>,
-    /// The host paths with which a task of the app has run while it was pinned to a node.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub used_host_paths: BTreeSet<String>,
+
     #[serde(default, skip_serializing_if = "super::ImageUpdates::is_empty")]
     pub updates: super::ImageUpdates,
     /// The task that ended last, for any reason, and the agent that has its logs. Only an app with Docker's

@@ -112,10 +112,13 @@ impl State {
         self.users.get(user)?.tokens.get(name)
     }
 
-    /// Returns whether an administrator can log in. Until then, the setup code and loopback clients have rights.
+    /// Returns whether an administrator has a password. Until then, the setup code and loopback clients have rights.
     pub fn has_administrator(&self) -> bool {
-        let is_admin = |user: &User| user.permissions.get(&GroupId::root()) == Some(&Role::Admin);
-        self.users.values().any(|user| is_admin(user) && user.password.is_some())
+        self.users.iter().any(|(name, user)| {
+            let held = self.unconfirmed.credentials.get(name);
+            user.permissions.get(&GroupId::root()) == Some(&Role::Admin)
+                && (user.password.is_some() || held.is_some_and(|held| held.password.is_some()))
+        })
     }
 
     /// Returns the state as root on an agent sees it: the nodes, and that agent's tasks with their apps.
@@ -179,6 +182,9 @@ impl State {
         }
         filtered.grants.retain(|group, _| is_group_visible(group));
         filtered.users.clear();
+        filtered.unconfirmed.credentials.clear();
+        filtered.disks.clear();
+        filtered.restores.clear();
         filtered
     }
 }

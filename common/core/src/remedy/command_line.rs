@@ -115,6 +115,7 @@ impl Operation {
                 .repeated("--exclude", exclude),
             Self::UnscheduleBackups => new("backup unschedule"),
             Self::ResumeBackups => new("backup resume"),
+            Self::ConfirmRestore => new("backup confirm"),
             Self::RunBackup => new("backup run"),
             Self::VerifyBackups => new("backup verify"),
             Self::RestoreState => new("restore FILE"),

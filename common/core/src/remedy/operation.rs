@@ -192,6 +192,7 @@ pub enum Operation {
     },
     UnscheduleBackups,
     ResumeBackups,
+    ConfirmRestore,
     RunBackup,
     VerifyBackups,
     RestoreState,

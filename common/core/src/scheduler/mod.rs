@@ -7,6 +7,7 @@ mod capacity_plan;
 mod constraint;
 mod devices;
 mod forecast;
+mod paths;
 mod ports;
 mod reason;
 mod remedies;

@@ -253,6 +253,9 @@ impl VolumeConflict {
                 format!("{app} is stopping, and still writes to volume {volume}")
             }
             Self::AwaitsRestore(item) => format!("{item} waits for its data from a backup"),
+            Self::PathElsewhere(directory) => {
+                format!("the app has data in {} on {}", directory.path, directory.node)
+            }
             Self::Reverted { volume } => format!("volume {volume} went back in time"),
             Self::NoBtrfs { reason } => format!("replicated volumes are unavailable: {reason}"),
             Self::NoSpace { need_bytes, free_bytes } => {

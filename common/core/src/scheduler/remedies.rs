@@ -2,7 +2,8 @@
 
 use super::reason::{Reason, format_rounded_down, format_rounded_up, numbers};
 use crate::model::{
-    AffinityConflict, BYTES_PER_MIB, LABEL_PLACE_APART, Permission, ROLE_ANY, VolumeConflict,
+    AffinityConflict, BYTES_PER_MIB, LABEL_PLACE_APART, LABEL_STATELESS_PATHS, Permission,
+    ROLE_ANY, VolumeConflict,
 };
 use crate::remedy::{Operation, Remedy};
 
@@ -122,6 +123,10 @@ impl VolumeConflict {
                 Operation::RestoreItem { item: item.clone(), directory: None },
             )
             .and_run("or see", Operation::Doctor),
+            Self::PathElsewhere(directory) => Remedy::edit(format!(
+                "if that path is disposable or the same on all nodes, add it to the label {LABEL_STATELESS_PATHS}"
+            ))
+            .and_run(format!("if {} is lost", directory.node), Operation::replace_node(&directory.node)),
             Self::Reverted { volume } => {
                 Operation::FailOver { volume: volume.clone(), node: None, force: false }.into()
             }

@@ -16,12 +16,8 @@ impl State {
         app: &App,
         reservation: Option<&Reservation>,
     ) -> BTreeMap<AgentId, Ineligibility> {
-        let awaited =
-            self.awaited_paths().filter(|path| path.is_mounted_by(app)).flat_map(|path| {
-                let conflict = VolumeConflict::AwaitsRestore(DataItem::Path(path.clone()));
-                self.agents_awaiting(path)
-                    .map(move |id| (id.clone(), Ineligibility::Volume(conflict.clone())))
-            });
+        let awaited = self.path_conflicts(app).into_iter();
+        let awaited = awaited.map(|(id, conflict)| (id, Ineligibility::Volume(conflict)));
         let Some(needs) = VolumeNeeds::of(self, app, reservation) else { return awaited.collect() };
         let free = LazyCell::new(|| free_resources(self));
         let conflict = |agent: &Agent| {
@@ -153,11 +149,8 @@ impl<'a> VolumeNeeds<'a> {
 
 fn busy(volumes: &[&VolumeRecord]) -> Option<VolumeConflict> {
     volumes.iter().find_map(|volume| {
-        if volume.is_reverted {
-            return Some(VolumeConflict::Reverted { volume: volume.name.clone() });
-        }
-        if volume.awaits_restore {
-            return Some(VolumeConflict::AwaitsRestore(DataItem::Volume(volume.name.clone())));
+        if let Some(obstacle) = volume.state.obstacle(|| DataItem::Volume(volume.name.clone())) {
+            return Some(obstacle);
         }
         let stopping = volume.operation.as_ref().filter(|operation| operation.stops_tasks);
         let operation = stopping?.kind.name();

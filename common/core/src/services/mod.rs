@@ -33,7 +33,7 @@ pub use members::{Member, MemberGroup, Members, ServiceAddress};
 pub(crate) use ports::has_route_for;
 pub use ports::routes;
 pub use ports::{PortExposure, PortOptions, VIP_RANGE, Vip};
-pub(crate) use ports::{can_be_woken, restricted_host_ports};
+pub(crate) use ports::{bound_addresses, can_be_woken, restricted_host_ports};
 pub use topology::{ServedPort, Topology};
 
 use crate::model::{

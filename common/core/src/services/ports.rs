@@ -271,6 +271,11 @@ pub(super) fn ports(app: &App, networks: &[String]) -> Vec<ServicePort> {
     indexed_ports(app, networks).into_iter().map(|(_, port)| port).collect()
 }
 
+/// Returns the host addresses to which an app's published ports are limited.
+pub(crate) fn bound_addresses(app: &App) -> impl Iterator<Item = Ipv4Addr> {
+    ports(app, &[]).into_iter().flat_map(|port| port.addresses)
+}
+
 /// Returns for each host port of an app whether labels restrict its clients.
 pub(crate) fn restricted_host_ports(app: &App) -> impl Iterator<Item = bool> {
     ports(app, &[]).into_iter().map(|port| port.is_restricted())

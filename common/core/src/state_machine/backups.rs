@@ -1,11 +1,11 @@
 //! Records scheduled backups, and adds the records of a full backup to the state.
 
-use super::{instances, lost_node, networks};
+use super::{items, lost_node, networks, users};
 use crate::command::{BackupChange, Rejection, RestoredRecord};
 use crate::event::Event;
 use crate::model::{
-    BackupFailure, BackupOptions, BackupSchedule, BackupSettings, DataItem, HostItem, ItemRecord,
-    PathGrant, RestoreRecord, State, Time,
+    BackupFailure, BackupOptions, BackupSchedule, BackupSettings, DataItem, HostItem, ItemEvent,
+    ItemRecord, PathGrant, RestoreRecord, State, Time,
 };
 use crate::replay;
 use std::collections::BTreeMap;
@@ -41,23 +41,23 @@ pub(super) fn change(state: &mut State, change: &BackupChange) -> Result<Vec<Eve
             state.backups.as_mut().ok_or(Rejection::NoBackupSchedule)?.verification = result.clone()
         }
         BackupChange::Surveyed(paths) => state.skipped_paths.clone_from(paths),
-        BackupChange::PathsUsed(apps) => {
-            for (id, paths) in apps {
-                if let Some(record) = state.apps.get_mut(id) {
-                    record.used_host_paths.clone_from(paths);
-                }
-            }
-        }
         BackupChange::Hold(directory) => {
             // A snapshot stores the key as text, which cannot represent a relative path.
             let item = DataItem::from(DataItem::Path(directory.clone()).to_string());
-            let record = state.backup_items.entry(item).or_default();
-            (record.awaits_restore, record.intact_on) = (true, None);
-            return Ok(instances::decommission(state, &state.instances_mounting(directory)));
+            return Ok(items::stop_users(state, &item, ItemEvent::Hold));
         }
-        BackupChange::Release(item) => release(state, item),
-        BackupChange::ReplaceNode { old, old_id, new, outdated, host_items } => {
-            return lost_node::replace(state, (old, old_id.as_ref()), new, outdated, host_items);
+        BackupChange::Release(item) => items::release(state, item),
+        BackupChange::ReplaceNode { old, old_id, new, outdated, host_items, removal, restores } => {
+            let replacement = lost_node::Replacement {
+                old,
+                old_id: old_id.as_ref(),
+                new_id: new,
+                outdated,
+                host_items,
+                removal: removal.as_ref(),
+                restores: *restores,
+            };
+            return replacement.apply(state);
         }
     }
     Ok(Vec::new())
@@ -93,25 +93,13 @@ fn record_saved(
         }
     }
     state.backup_items.retain(|item, record| {
-        if existing.contains(item) {
+        if existing.contains(item) || !record.apps.is_empty() {
             return true;
         }
         // Backups of the other kind may still name a host directory.
         set(record, None);
         item.path().is_some() && record.project.is_none() && record.saved_at().is_some()
     });
-}
-
-fn release(state: &mut State, item: &DataItem) {
-    state
-        .backup_items
-        .entry(item.clone())
-        .and_modify(|record| (record.awaits_restore, record.intact_on) = (false, None));
-    if let DataItem::Volume(name) = item
-        && let Some(id) = state.volume_named(name).map(|(id, _)| id.clone())
-    {
-        state.volumes.update(&id, |volume| volume.awaits_restore = false);
-    }
 }
 
 fn schedule(state: &mut State, settings: &BackupSettings, date: Time) {
@@ -178,6 +166,9 @@ fn add(state: &mut State, record: &RestoredRecord) {
                 .tokens
                 .iter()
                 .for_each(|(name, token)| add_missing(&mut user.tokens, name, token));
+        }
+        RestoredRecord::UnconfirmedUser(name, saved) => {
+            users::add_unconfirmed(state, name, saved.clone());
         }
         RestoredRecord::Role(name, role) => add_missing(&mut state.roles, name, role),
         RestoredRecord::Callback(url) => drop(state.callbacks.insert(url.clone())),

@@ -1,11 +1,13 @@
 //! Keeps apps from starting without the data of a lost node, and gives that node's place to another.
 
-use super::{instances, volume_owners};
+use super::removal::Member;
+use super::{disks, instances, items, volume_owners};
 use crate::backup::repin;
-use crate::command::Rejection;
+use crate::command::{Rejection, Removal, VolumeRejection};
 use crate::event::Event;
 use crate::model::{
-    Agent, AgentId, DataItem, HostDirectory, HostItem, ItemRecord, OperationKind, State, VolumeId,
+    Agent, AgentId, DataItem, HostDirectory, HostItem, ItemEvent, ItemRecord, ItemState, NodeId,
+    OperationKind, RestoreSource, State, VolumeId,
 };
 use crate::replay;
 use std::collections::BTreeSet;
@@ -23,12 +25,17 @@ pub(super) enum Awaited {
 
 impl Awaited {
     fn includes(self, state: &State, item: &DataItem) -> bool {
+        // A path that is tied to a disk waits on every other one anyway.
+        let is_tied = state.backup_items.get(item).is_some_and(|it| it.state.is_provisioned());
+        if is_tied {
+            return self == Self::All;
+        }
         let record = state.item_record(item);
         let was_used = || {
             let volume = state.volume_named(&item.to_string());
-            self == Self::Used && volume.is_some_and(|(_, volume)| volume.provisioned)
+            self == Self::Used && volume.is_some_and(|(_, volume)| volume.state.is_provisioned())
         };
-        let is_known = record.awaits_restore || record.saved_at().is_some() || was_used();
+        let is_known = record.state.awaits_restore() || record.saved_at().is_some() || was_used();
         state.follows(replay::NODE_LOSS) && (self == Self::All || is_known)
     }
 }
@@ -42,30 +49,39 @@ pub(super) fn await_paths(state: &mut State, node: &str, awaited: Awaited) {
     }
 }
 
-/// Keeps the apps of a node's paths off a new node with the same name.
+/// Returns the paths that wait for a restore, and that are not tied to a disk.
+fn untied_awaited_paths(state: &State) -> Vec<HostDirectory> {
+    let lost = state.path_records().filter(|(_, record)| record.state == ItemState::Lost);
+    lost.map(|(directory, _)| directory.clone()).collect()
+}
+
+/// Keeps the apps of a node's untied paths off a new node with the same name. Paths are tied once the level has risen.
 pub(super) fn add_namesake(state: &mut State, new: &Agent) {
     let others = state.agents.values().filter(|other| other.name == new.name && other.id != new.id);
     let others: Vec<AgentId> = others.map(|other| other.id.clone()).collect();
     if others.is_empty() {
         return;
     }
-    let before: Vec<HostDirectory> = state.awaited_paths().cloned().collect();
+    let before = untied_awaited_paths(state);
     await_paths(state, &new.name, Awaited::BackedUp);
     let [holder] = &others[..] else { return };
     for (item, record) in &mut state.backup_items {
-        if record.awaits_restore && item.path().is_some_and(|path| !before.contains(path)) {
-            record.intact_on = Some(holder.clone());
+        if record.state == ItemState::Lost && item.path().is_some_and(|path| !before.contains(path))
+        {
+            record.holder = Some(holder.clone());
         }
     }
 }
 
 /// Ends the wait for the paths that only a leaving node lacks.
 pub(super) fn remove_namesake(state: &mut State, leaving: &AgentId) {
-    for path in Vec::from_iter(state.awaited_paths().cloned()) {
+    for path in untied_awaited_paths(state) {
         let is_last = state.agents_awaiting(&path).eq([leaving]);
         let Some(record) = state.backup_items.get_mut(&DataItem::Path(path)) else { continue };
-        if record.intact_on.take_if(|holder| is_last || holder == leaving).is_some() {
-            record.awaits_restore = !is_last;
+        if is_last && record.holder.is_some() {
+            record.apply(ItemEvent::Release);
+        } else if record.holder.as_ref() == Some(leaving) {
+            record.apply(ItemEvent::Lose);
         }
     }
 }
@@ -84,8 +100,8 @@ fn await_host_items(state: &mut State, node: &str, items: &[HostItem]) {
 fn await_path(state: &mut State, item: DataItem, node: &str) {
     let project = state.recorded_project(&item);
     let record = state.backup_items.entry(item).or_default();
-    (record.awaits_restore, record.project) = (true, project);
-    record.intact_on = None;
+    record.project = project;
+    record.apply(ItemEvent::Lose);
     record.record_loss(node);
 }
 
@@ -114,7 +130,7 @@ pub(super) fn await_volumes(state: &mut State, agent_id: &AgentId, awaited: Awai
     for id in ids {
         events.extend(volume_owners::evict(state, &id, "its node was removed"));
         let Some(volume) = state.volumes.get_mut(&id) else { continue };
-        volume.awaits_restore = true;
+        volume.state.apply(ItemEvent::Hold);
         if volume.instance_of.is_some() {
             let retention = volume.retention.take();
             volume.reset();
@@ -133,56 +149,88 @@ pub(super) fn await_volumes(state: &mut State, agent_id: &AgentId, awaited: Awai
 
 /// Keeps apps off a volume's outdated data. The restore turns that data into a snapshot.
 fn await_newer_data(state: &mut State, id: &VolumeId, lost_node: &str) -> Vec<Event> {
-    let Some(volume) = state.volumes.get_mut(id) else { return Vec::new() };
-    volume.awaits_restore = true;
+    let Some(volume) = state.volumes.get(id) else { return Vec::new() };
     let item = DataItem::Volume(volume.name.clone());
-    state.backup_items.entry(item).or_default().record_loss(lost_node);
-    let mounting = state.tasks_mounting(id).map(|(instance, _)| instance.id.clone());
-    instances::decommission(state, &Vec::from_iter(mounting))
+    state.backup_items.entry(item.clone()).or_default().record_loss(lost_node);
+    items::stop_users(state, &item, ItemEvent::Hold)
 }
 
-pub(super) fn replace(
-    state: &mut State,
-    (old, old_id): (&str, Option<&AgentId>),
-    new_id: &AgentId,
-    outdated: &[VolumeId],
-    host_items: &[HostItem],
-) -> Result<Vec<Event>, Rejection> {
-    let new = state
-        .agents
-        .get(new_id)
-        .ok_or_else(|| Rejection::AgentUnknown(new_id.clone()))?
-        .name
-        .clone();
-    let mut events = Vec::new();
-    if let Some(old_id) = old_id {
-        if state.is_reachable(old_id) {
-            return Err(crate::command::VolumeRejection::Outdated.into());
+/// The fields of [`crate::command::BackupChange::ReplaceNode`].
+pub(super) struct Replacement<'a> {
+    pub old: &'a str,
+    pub old_id: Option<&'a AgentId>,
+    pub new_id: &'a AgentId,
+    pub outdated: &'a [VolumeId],
+    pub host_items: &'a [HostItem],
+    pub removal: Option<&'a Removal>,
+    pub restores: bool,
+}
+
+impl Replacement<'_> {
+    pub fn apply(&self, state: &mut State) -> Result<Vec<Event>, Rejection> {
+        let Self { old, old_id, new_id, .. } = *self;
+        let new =
+            state.agents.get(new_id).ok_or_else(|| Rejection::AgentUnknown(new_id.clone()))?;
+        let new = new.name.clone();
+        if old_id.is_some_and(|id| state.is_reachable(id)) {
+            return Err(VolumeRejection::Outdated.into());
         }
-        events.extend(await_volumes(state, old_id, Awaited::All));
-        events.extend(volume_owners::leave_node(state, old_id));
-        events.extend(outdated.iter().flat_map(|id| await_newer_data(state, id, old)));
-        if let Some(settings) = state.agent_settings.get(old_id).cloned() {
-            state.agent_settings.entry(new_id.clone()).or_insert(settings);
+        if let Some(predecessor) = state.predecessor_named(new_id, old).cloned() {
+            let events = disks::succeed(state, &predecessor, new_id);
+            rename(state, old, &new);
+            return Ok(events);
         }
-    }
-    await_host_items(state, old, host_items);
-    if old != new {
-        await_paths(state, old, Awaited::All);
-        rename(state, old, &new);
-    } else if let Some(old_id) = old_id {
-        for item in state.recorded_items() {
-            if item.path().is_some_and(|path| state.has_path(old_id, path)) {
-                await_path(state, item, old);
+        let (mut events, mut removed) = (Vec::new(), None);
+        if let Some((id, removal)) = old_id.zip(self.removal) {
+            let member = Member::find(state, &NodeId::new(id.as_str()))?;
+            events = member.revoke(state, &removal.join_secret_sha256, Some(&removal.sealed))?;
+            removed = Some(member);
+        }
+        events.extend(self.transfer(state, &new));
+        if let Some(member) = removed {
+            events.extend(member.remove(state, true));
+        }
+        if let Some(backups) = state.backups.as_ref().filter(|_| self.restores) {
+            let source =
+                RestoreSource { repository: backups.settings.repository.clone(), copy: None };
+            for item in state.items_lost_with(old) {
+                items::request_restore(state, item, source.clone());
             }
         }
+        Ok(events)
     }
-    let paths: Vec<_> = state.awaited_paths().filter(|path| path.node == new).cloned().collect();
-    for path in paths {
-        events.extend(instances::decommission(state, &state.instances_mounting(&path)));
+
+    /// Makes the lost node's items wait on the node named `new`.
+    fn transfer(&self, state: &mut State, new: &str) -> Vec<Event> {
+        let Self { old, old_id, new_id, .. } = *self;
+        let mut events = Vec::new();
+        if let Some(old_id) = old_id {
+            events.extend(await_volumes(state, old_id, Awaited::All));
+            events.extend(volume_owners::leave_node(state, old_id));
+            events.extend(self.outdated.iter().flat_map(|id| await_newer_data(state, id, old)));
+            if let Some(settings) = state.agent_settings.get(old_id).cloned() {
+                state.agent_settings.entry(new_id.clone()).or_insert(settings);
+            }
+        }
+        await_host_items(state, old, self.host_items);
+        if old != new {
+            await_paths(state, old, Awaited::All);
+            rename(state, old, new);
+        } else if let Some(old_id) = old_id {
+            for item in state.recorded_items() {
+                if item.path().is_some_and(|path| state.has_path(old_id, path)) {
+                    await_path(state, item, old);
+                }
+            }
+        }
+        let paths: Vec<_> =
+            state.awaited_paths().filter(|path| path.node == new).cloned().collect();
+        for path in paths {
+            events.extend(instances::decommission(state, &state.instances_mounting(&path)));
+        }
+        gather_volumes(state, old, (new_id, new));
+        events
     }
-    gather_volumes(state, old, (new_id, &new));
-    Ok(events)
 }
 
 /// Replaces a node's name wherever it ties something to that node.
@@ -223,6 +271,7 @@ fn rename(state: &mut State, old: &str, new: &str) {
         record.record_loss(old);
         state.backup_items.insert(DataItem::Path(moved(&path)), record);
     }
+    state.restores.retain(|item, _| item.path().is_none_or(|path| path.node != old));
     if let Some(settings) = state.settings.nodes.remove(old) {
         state.settings.nodes.entry(new.into()).or_insert(settings);
     }
@@ -232,7 +281,7 @@ fn rename(state: &mut State, old: &str, new: &str) {
 fn gather_volumes(state: &mut State, old: &str, (new_id, new): (&AgentId, &str)) {
     let lost = state.volumes.iter().filter(|(_, volume)| {
         let record = state.backup_items.get(&DataItem::Volume(volume.name.clone()));
-        volume.awaits_restore
+        volume.state.awaits_restore()
             && volume.node.is_none()
             && record.is_some_and(|record| record.former_node() == Some(old))
     });

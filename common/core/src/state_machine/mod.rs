@@ -11,6 +11,7 @@ mod backoff;
 mod backups;
 mod callbacks;
 mod deployments;
+mod disks;
 mod draft;
 mod drain;
 mod framework_tasks;
@@ -19,6 +20,7 @@ mod groups;
 mod image_waits;
 mod images;
 mod instances;
+mod items;
 mod jobs;
 mod layers;
 mod lost_node;
@@ -130,6 +132,13 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
             Ok(users::change_grants(state, group, add, remove))
         }
         Command::Restrict(change) => restrictions::change(state, change),
+        Command::RecordDisk { agent_id, stamp } => Ok(disks::record(state, agent_id, stamp)),
+        Command::ForgetDisk { agent_id } => {
+            state.disks.remove(agent_id);
+            Ok(Vec::new())
+        }
+        Command::ChangeItems(change) => Ok(items::change(state, change)),
+        Command::ConfirmRestore => Ok(users::confirm_restore(state)),
         Command::RequestRotation => Ok(rotation::request(state)),
         Command::ConfirmCa { node_id, ca } => Ok(rotation::confirm_ca(state, node_id, ca)),
         Command::ExposeCertificates { secrets } => Ok(rotation::expose(state, secrets)),

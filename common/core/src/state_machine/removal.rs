@@ -2,7 +2,7 @@
 
 use super::lost_node::{self, Awaited};
 use super::membership::rotate_token;
-use super::{instances, networks, retention, rotation, volume_owners};
+use super::{disks, instances, networks, retention, rotation, volume_owners};
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::model::{
@@ -10,7 +10,6 @@ use crate::model::{
     State,
 };
 
-/// Removes a node's membership, its copy of the data key, and its agent with all tasks.
 pub(super) fn remove_node(
     state: &mut State,
     node_id: &NodeId,
@@ -18,19 +17,60 @@ pub(super) fn remove_node(
     sealed: Option<&SealedToken>,
     awaits_volumes: bool,
 ) -> Result<Vec<Event>, Rejection> {
-    let agent_id = node_id.agent();
-    let node = state.nodes.get(node_id);
-    // A cluster that was restored from a backup has agents that it never admitted.
-    let name = node.map(|n| &n.name).or(state.agents.get(&agent_id).map(|agent| &agent.name));
-    let Some(name) = name.cloned() else {
-        return Err(Rejection::NodeUnknown(node_id.clone()));
-    };
-    let is_master = node.is_some_and(|node| node.role != NodeRole::Agent);
-    let masters = state.nodes.values().filter(|other| other.role != NodeRole::Agent);
-    if is_master && masters.count() < 2 {
-        return Err(Rejection::LastMaster(node_id.clone()));
+    let member = Member::find(state, node_id)?;
+    let mut events = member.revoke(state, digest, sealed)?;
+    events.extend(member.remove(state, awaits_volumes));
+    Ok(events)
+}
+
+/// A node that can be removed.
+pub(super) struct Member {
+    id: NodeId,
+    name: String,
+    is_master: bool,
+}
+
+impl Member {
+    pub fn find(state: &State, id: &NodeId) -> Result<Self, Rejection> {
+        let node = state.nodes.get(id);
+        // A cluster that was restored from a backup has agents that it never admitted.
+        let name = node.map(|n| &n.name).or(state.agents.get(&id.agent()).map(|agent| &agent.name));
+        let name = name.cloned().ok_or_else(|| Rejection::NodeUnknown(id.clone()))?;
+        let is_master = node.is_some_and(|node| node.role != NodeRole::Agent);
+        let masters = state.nodes.values().filter(|other| other.role != NodeRole::Agent);
+        if is_master && masters.count() < 2 {
+            return Err(Rejection::LastMaster(id.clone()));
+        }
+        Ok(Self { id: id.clone(), name, is_master })
     }
-    let mut events = rotate_token(state, digest, sealed)?;
+
+    /// Replaces the join token, and the keys that a master knows.
+    pub fn revoke(
+        &self,
+        state: &mut State,
+        digest: &str,
+        sealed: Option<&SealedToken>,
+    ) -> Result<Vec<Event>, Rejection> {
+        let events = rotate_token(state, digest, sealed)?;
+        if self.is_master {
+            rotation::request(state);
+        }
+        Ok(events)
+    }
+
+    pub fn remove(self, state: &mut State, awaits_volumes: bool) -> Vec<Event> {
+        let agent_id = self.id.agent();
+        let present = disks::present_on(state, &agent_id);
+        let events = forget(state, self, awaits_volumes);
+        disks::record_departure(state, &agent_id, present);
+        events
+    }
+}
+
+/// Removes a node's membership, its copy of the data key, and its agent with all tasks.
+fn forget(state: &mut State, member: Member, awaits_volumes: bool) -> Vec<Event> {
+    let Member { id: ref node_id, name, is_master } = member;
+    let (agent_id, mut events) = (node_id.agent(), Vec::new());
     state.nodes.remove(node_id);
     // `recover` and `restore` remove a master but leave its agent.
     let was_master = state.follows(crate::replay::KEY_ROTATION)
@@ -47,9 +87,6 @@ pub(super) fn remove_node(
         key.copies.remove(node_id);
     }
     state.rotations.outdated.remove(node_id);
-    if is_master {
-        rotation::request(state);
-    }
     events.push(Event::NodeRemoved { node_id: node_id.clone(), name });
     let agent_name = state.agent_name(&agent_id);
     if state.agents.values().filter(|agent| agent.name == agent_name).count() == 1 {
@@ -83,6 +120,7 @@ pub(super) fn remove_node(
     state.unreachable_since.remove(&agent_id);
     state.restricted.remove(&agent_id);
     state.dropouts.remove(&agent_id);
+    state.unconfirmed.agents.remove(&agent_id);
     state.agent_settings.remove(&agent_id);
     state.draining.remove(&agent_id);
     state.arrived.remove(&agent_id);
@@ -94,7 +132,7 @@ pub(super) fn remove_node(
         .legacy_retained
         .retain(|_, data| data.reservation.legacy_agent.as_ref() != Some(&agent_id));
     state.volumes.retain(|_, volume| volume.node.as_ref() != Some(&agent_id));
-    Ok(events)
+    events
 }
 
 fn prune_removed_nodes(state: &mut State) {

@@ -2,7 +2,7 @@
 
 use crate::command::{Rejection, UserChange};
 use crate::event::Event;
-use crate::model::{Grant, GroupId, State, User, UserToken, is_login, token_id};
+use crate::model::{Grant, GroupId, HeldCredentials, State, User, UserToken, is_login, token_id};
 use crate::replay;
 use std::collections::BTreeSet;
 
@@ -24,6 +24,7 @@ pub(super) fn change(
     let user = match change {
         UserChange::Remove => {
             state.users.remove(name).ok_or_else(unknown)?;
+            state.unconfirmed.credentials.remove(name);
             return Ok(Vec::new());
         }
         UserChange::Put { .. } if full && !state.users.contains_key(name) => {
@@ -35,6 +36,10 @@ pub(super) fn change(
             if let Some(password) = password {
                 user.password = Some(password.clone()).filter(|password| !password.is_empty());
                 user.tokens.retain(|name, token| !(has_logins && is_login(name, token)));
+                if let Some(held) = state.unconfirmed.credentials.get_mut(name) {
+                    held.password = None;
+                    held.tokens.retain(|name, token| !is_login(name, token));
+                }
             }
             if let Some(permissions) = permissions {
                 user.permissions.clone_from(permissions);
@@ -71,11 +76,41 @@ pub(super) fn change(
                     has_removed = true;
                 }
             }
+            for (owner, held) in &mut state.unconfirmed.credentials {
+                let is_revoked = |other: &String, token: &mut UserToken| {
+                    (owner == name && other == token_name)
+                        || (*derived && token.ancestors.contains(&id))
+                };
+                has_removed |= held.tokens.extract_if(.., is_revoked).count() > 0;
+            }
             state.users.get_mut(name).filter(|_| has_removed).ok_or_else(|| unknown_token(&id))?
         }
     };
     user.version += 1;
+    state.unconfirmed.prune();
     Ok(Vec::new())
+}
+
+/// Adds a user of a backup. A user who exists keeps their password and their own tokens.
+pub(super) fn add_unconfirmed(state: &mut State, name: &str, mut saved: User) {
+    let mut held = HeldCredentials::take_from(&mut saved);
+    if state.users.contains_key(name) {
+        held.password = None;
+    }
+    state.users.entry(name.into()).or_insert(saved);
+    state.unconfirmed.credentials.entry(name.into()).or_insert(held);
+    state.unconfirmed.prune();
+}
+
+pub(super) fn confirm_restore(state: &mut State) -> Vec<Event> {
+    for (name, held) in std::mem::take(&mut state.unconfirmed).credentials {
+        let Some(user) = state.users.get_mut(&name) else { continue };
+        user.password = user.password.take().or(held.password);
+        for (name, token) in held.tokens {
+            user.tokens.entry(name).or_insert(token);
+        }
+    }
+    Vec::new()
 }
 
 pub(super) fn change_grants(

@@ -3,12 +3,12 @@
 //! Ownership changes only here, in the log, and always starts a new epoch. An operation that fails
 //! or is cancelled therefore leaves the volume with its previous owner.
 
-use super::{instances, old_levels, status};
+use super::{instances, items, old_levels, status};
 use crate::command::{FoundVolume, VolumeRejection};
 use crate::event::Event;
 use crate::model::{
-    AgentId, AppId, InstanceId, OperationKind, Replica, ReplicaState, State, TaskState, TaskStatus,
-    Time, VolumeFormat, VolumeId, VolumeOperation,
+    AgentId, AppId, DataItem, InstanceId, ItemEvent, OperationKind, Replica, ReplicaState, State,
+    TaskState, TaskStatus, Time, VolumeFormat, VolumeId, VolumeOperation,
 };
 use crate::replay;
 use crate::volumes::check_move;
@@ -100,7 +100,11 @@ pub(super) fn end(state: &mut State, operation: u64, error: Option<&str>) {
             }
             (OperationKind::Convert, None) => volume.format = VolumeFormat::Btrfs,
             (OperationKind::Convert, Some(_)) => volume.abandon_replication(),
-            (OperationKind::Rollback { .. }, None) => volume.awaits_restore = false,
+            (OperationKind::Rollback { .. }, None) => {
+                volume.state.apply(ItemEvent::Release);
+                let item = DataItem::Volume(volume.name.clone());
+                items::record_restored(state, &item, None);
+            }
             (
                 OperationKind::Rollback { .. } | OperationKind::Failover | OperationKind::Pause,
                 _,
@@ -118,13 +122,12 @@ fn change_owner(state: &mut State, id: &VolumeId, to: &AgentId, previous: Replic
     }
     // The new owner has whatever the previous one may have forgotten.
     if volume.replicas.remove(to).is_some_and(|replica| replica.uncompared.is_some())
-        && volume.is_reverted
+        && volume.state.is_reverted()
     {
         volume.replicas.values_mut().for_each(|replica| replica.uncompared = None);
     }
     volume.epoch += 1;
-    volume.is_reverted = false;
-    volume.provisioned = true;
+    volume.state.apply(ItemEvent::Promote);
     old_levels::follow_owner(state, id, to);
 }
 

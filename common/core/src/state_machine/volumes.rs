@@ -4,9 +4,9 @@ use super::{instances, old_levels, retention, volume_owners};
 use crate::command::{NewVolume, VolumeChange, VolumeRejection};
 use crate::event::Event;
 use crate::model::{
-    AgentId, App, FAILOVER_VOTERS_MIN, GroupId, InstanceId, LABEL_PROJECT, NodeRole, OperationKind,
-    Replica, ReplicaState, Replication, Reservation, State, Task, VOLUMES_MAX, VolumeFormat,
-    VolumeId, VolumeOperation, VolumeRecord,
+    AgentId, App, FAILOVER_VOTERS_MIN, GroupId, InstanceId, ItemEvent, ItemState, LABEL_PROJECT,
+    NodeRole, OperationKind, Replica, ReplicaState, Replication, Reservation, State, Task,
+    VOLUMES_MAX, VolumeFormat, VolumeId, VolumeOperation, VolumeRecord,
 };
 use crate::replay;
 use crate::volumes::check_storage;
@@ -32,7 +32,8 @@ pub(super) fn change(state: &mut State, change: &VolumeChange) -> Outcome {
         }
         VolumeChange::Provisioned { id } => {
             state.volumes.update(id, |volume| {
-                (volume.provisioned, volume.seed) = (true, None);
+                volume.state.apply(ItemEvent::Provision);
+                volume.seed = None;
             });
         }
         VolumeChange::SetReplica { id, epoch, agent_id, state: replica } => {
@@ -46,14 +47,12 @@ pub(super) fn change(state: &mut State, change: &VolumeChange) -> Outcome {
         }
         VolumeChange::FenceReverted { id, epoch } => {
             check_epoch(state, id, *epoch)?;
-            state.volumes.update(id, |volume| volume.is_reverted = true);
+            state.volumes.update(id, |volume| volume.state.apply(ItemEvent::Revert));
             return Ok(volume_owners::evict(state, id, "its volume went back in time"));
         }
         VolumeChange::AwaitRestore { id, epoch } => {
             check_epoch(state, id, *epoch)?;
-            state
-                .volumes
-                .update(id, |volume| (volume.awaits_restore, volume.provisioned) = (true, false));
+            state.volumes.update(id, |volume| volume.state.apply(ItemEvent::Lose));
             return Ok(volume_owners::evict(state, id, "its volume is being restored"));
         }
         VolumeChange::SetUncompared { id, agent_id, snapshot } => {
@@ -94,7 +93,8 @@ fn create(state: &mut State, new: &NewVolume) -> Result<(), VolumeRejection> {
     let (id, base) = match &new.from {
         None => {
             let id = VolumeId::named(&new.name, state.now, state.applied_index);
-            (id, VolumeRecord { seed: new.seed.clone(), awaits_restore: new.awaits_data, ..empty })
+            let state = if new.awaits_data { ItemState::Lost } else { ItemState::New };
+            (id, VolumeRecord { seed: new.seed.clone(), state, ..empty })
         }
         Some((id, None)) => {
             let existing = state.existing_volume(id)?;
@@ -184,7 +184,7 @@ fn remove(state: &mut State, id: &VolumeId, force: bool) -> Outcome {
     events.extend(instances::wipe(state, holder.as_slice()));
     retention::release_record(state, id);
     if is_used && volume.instance_of.is_none() {
-        let mut empty = VolumeRecord { awaits_restore: false, backed_up_at: None, ..volume };
+        let mut empty = VolumeRecord { state: ItemState::New, backed_up_at: None, ..volume };
         empty.reset();
         state.volumes.insert(VolumeId::named(&empty.name, state.now, state.applied_index), empty);
     }

@@ -56,6 +56,9 @@ fn plan<'a>(
     if volume.node.as_ref().is_some_and(|owner| state.is_draining(owner)) {
         return Err("the owner is drained, so its absence counts as planned".into());
     }
+    if volume.node.as_ref().is_some_and(|owner| state.is_unconfirmed(owner)) {
+        return Err("the owner waits for the confirmation of a restore".into());
+    }
     let (mut after_ms, mut members) = (0, Vec::new());
     for id in state.moves_with(id) {
         let Some(member) = state.volumes.get(id) else { continue };

@@ -85,7 +85,7 @@ pub fn failing_copies(state: &State, reports: &VolumeReports) -> BTreeSet<(Volum
                 volume.is_unusable_on(reports, id, holder)
                     || volume.seeding_error(reports, id, holder).is_some()
             }
-            None => volume.provisioned && volume.node.as_ref() == Some(holder),
+            None => volume.state.is_provisioned() && volume.node.as_ref() == Some(holder),
         };
         volume.holders().filter(is_failing).map(move |holder| (id.clone(), holder.clone()))
     });
@@ -124,7 +124,7 @@ impl VolumeRecord {
         reports: &VolumeReports,
         id: &VolumeId,
     ) -> Option<&AgentId> {
-        let must_report = self.provisioned && self.replication.is_some();
+        let must_report = self.state.is_provisioned() && self.replication.is_some();
         let has_reported =
             |owner| reports.get(owner).is_some_and(|reports| reports.contains_key(id));
         let owner = self.node.as_ref();
@@ -169,7 +169,7 @@ impl VolumeRecord {
         node: &AgentId,
     ) -> bool {
         fault_of(reports, node, id) == Some(VolumeFault::Unusable)
-            || (self.is_reverted && self.node.as_ref() == Some(node))
+            || (self.state.is_reverted() && self.node.as_ref() == Some(node))
     }
 
     /// Whether a previous owner, whose `report` this is, has yet to compare its data with the current owner's.
@@ -183,7 +183,7 @@ impl VolumeRecord {
 
     /// Whether the owner has lost the data, and no failover could bring it back.
     pub fn has_lost_data(&self, reports: &VolumeReports, id: &VolumeId) -> bool {
-        self.provisioned
+        self.state.is_provisioned()
             && self.owner_report(reports, id).is_some_and(|report| report.data.is_none())
             && self.replicas.values().all(|replica| !replica.state.is_complete())
     }
@@ -218,7 +218,7 @@ pub fn reconcile(
     for &(id, volume) in &volumes {
         let has_data =
             volume.owner_report(seen.reports, id).is_some_and(|report| report.data.is_some());
-        if has_data && !volume.provisioned {
+        if has_data && !volume.state.is_provisioned() {
             changes.push(VolumeChange::Provisioned { id: id.clone() });
         }
         changes.extend(reversion::changes(id, volume, seen.reports));
@@ -354,7 +354,10 @@ fn adoption(
             || volume.node.as_ref().is_none_or(is_gone)
             || has_stepped_down
     };
-    let credible = reports.iter().filter(|(agent_id, _)| is_credible(agent_id));
+    let is_outdated = |agent_id: &AgentId| {
+        volume.node.as_ref().is_some_and(|owner| state.has_older_image_of(agent_id, owner))
+    };
+    let credible = reports.iter().filter(|(id, _)| is_credible(id) && !is_outdated(id));
     let primaries = credible.filter_map(|(agent_id, volumes)| {
         let data = volumes.get(id)?.data.filter(|data| data.primary)?;
         Some(FoundVolume { agent_id: agent_id.clone(), data })

@@ -75,7 +75,8 @@ fn is_working(
 /// their other copies may lack its latest writes.
 fn movable<'a>(state: &'a State, reports: &VolumeReports, node: &AgentId) -> Vec<&'a str> {
     let movable = state.volumes.iter().filter(|(id, volume)| {
-        let has_copies = (volume.provisioned && volume.active_replicas().next().is_some())
+        let has_copies = (volume.state.is_provisioned()
+            && volume.active_replicas().next().is_some())
             || !substitutes(reports, id, volume).is_empty();
         volume.node.as_ref() == Some(node)
             && volume.needs_btrfs()

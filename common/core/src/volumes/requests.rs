@@ -19,7 +19,7 @@ pub fn manual_failover(
     force: bool,
 ) -> Result<VolumeChange, String> {
     // The user chooses the older data, for example because the newer copy is gone.
-    if let Some(owner) = node.filter(|_| volume.is_reverted && volume.node.as_ref() == node)
+    if let Some(owner) = node.filter(|_| volume.state.is_reverted() && volume.node.as_ref() == node)
         && let Some(data) = report_of(reports, owner, id).and_then(|report| report.data)
     {
         let found = FoundVolume { agent_id: owner.clone(), data };

@@ -2,7 +2,7 @@
 
 use super::report_of;
 use crate::command::VolumeChange;
-use crate::model::{AgentId, VolumeId, VolumeRecord, VolumeReports};
+use crate::model::{AgentId, ItemEvent, VolumeId, VolumeRecord, VolumeReports};
 
 pub(super) fn changes(
     id: &VolumeId,
@@ -11,7 +11,7 @@ pub(super) fn changes(
 ) -> Vec<VolumeChange> {
     let mut changes = Vec::new();
     let is_reverted = volume.owner_report(reports, id).is_some_and(|report| report.is_reverted);
-    if is_reverted && !volume.is_reverted {
+    if is_reverted && volume.state.after(ItemEvent::Revert) != volume.state {
         changes.push(VolumeChange::FenceReverted { id: id.clone(), epoch: volume.epoch });
     }
     for (agent_id, replica) in &volume.replicas {
@@ -39,6 +39,8 @@ impl VolumeRecord {
     pub(crate) fn has_reverted_copy(&self, agent_id: &AgentId) -> bool {
         let mut newer =
             self.replicas.iter().filter(|(_, replica)| replica.uncompared.is_some()).peekable();
-        self.is_reverted && newer.peek().is_some() && newer.all(|(node, _)| node != agent_id)
+        self.state.is_reverted()
+            && newer.peek().is_some()
+            && newer.all(|(node, _)| node != agent_id)
     }
 }

@@ -186,7 +186,7 @@ impl Judge<'_> {
     fn obstacle(&self, app: &App, instance: &Instance) -> Risk {
         let Facts { state, reports, voters, .. } = self.facts;
         // Replicating its volumes would not let it move.
-        if app.is_confined_to(&state.agent_name(self.lost)) {
+        if app.is_confined_to(&state.agent_name(self.lost)) || self.loses_paths(app) {
             return Risk::Pinned;
         }
         let volumes =
@@ -210,6 +210,12 @@ impl Judge<'_> {
             None if self.after.state.deployments.is_empty() => Risk::NoNodeFits(Vec::new()),
             None => Risk::Deploying,
         }
+    }
+
+    fn loses_paths(&self, app: &App) -> bool {
+        let state = self.facts.state;
+        state.is_anchored(app)
+            && state.paths_of(app).any(|(_, record)| record.holder.as_ref() == Some(self.lost))
     }
 
     fn dependency(&self, app: &App) -> Option<Risk> {

@@ -5,6 +5,7 @@ mod agents;
 mod apps;
 mod backups;
 mod devices;
+mod disks;
 mod docker_lifecycle;
 mod drain;
 mod edge_cases;

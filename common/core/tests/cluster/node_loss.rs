@@ -103,12 +103,14 @@ fn an_instance_waits_for_its_lost_volume_if_it_was_used_or_saved() {
         assert_eq!(predicted.data[&item] != BestCopy::None, is_saved);
         assert!(matches!(predicted.apps[&AppId::new("/db")].risk, Some(Risk::SingleCopy { .. })));
         let id = cluster.state.volumes.keys().next().unwrap().clone();
-        cluster.state.volumes.update(&id, |volume| volume.provisioned = is_used);
+        cluster.state.volumes.update(&id, |volume| {
+            volume.state = if is_used { ItemState::Present } else { ItemState::New }
+        });
         cluster.remove_node(&node);
         cluster.clock += 400_000;
         cluster.settle();
         assert_eq!(cluster.place().decisions.is_empty(), is_used || is_saved);
-        assert_eq!(cluster.state.item_record(&item).awaits_restore, is_used || is_saved);
+        assert_eq!(cluster.state.item_record(&item).state.awaits_restore(), is_used || is_saved);
         cluster.must(Command::ChangeBackups(BackupChange::Release(item)));
         cluster.finish();
         assert_ne!(host_of(&cluster, "/db"), node);
@@ -197,6 +199,8 @@ fn replace(cluster: &mut TestCluster, old: &str, new: &str) {
         old_id,
         new,
         outdated: Vec::new(),
+        removal: None,
+        restores: false,
     }));
     cluster.remove_node(old);
 }
@@ -267,7 +271,7 @@ fn a_path_waits_only_on_the_node_that_lacks_it() {
             [AgentId::new("new")]
         );
         cluster.remove_node(removed);
-        assert_eq!(cluster.state.item_record(&item).awaits_restore, still_waits);
+        assert_eq!(cluster.state.item_record(&item).state.awaits_restore(), still_waits);
     }
 }
 

@@ -1,7 +1,10 @@
 //! Scheduled backups, and the restore of a full backup.
 
 use crate::backup::{BackupItem, ItemKind};
-use bramble_core::model::{BackupOptions, DataItem, HostDirectory, PlainVolumeCopy, Retention};
+use bramble_core::model::{
+    BackupOptions, DataItem, HostDirectory, PlainVolumeCopy, RestoreOutcome, Retention, State,
+    is_login, token_id,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,6 +102,90 @@ pub struct RestoreView {
 pub struct DataItemList {
     pub cluster: String,
     pub items: Vec<DataItemView>,
+    /// The restores from the repository that are in progress, or have ended recently.
+    #[serde(default)]
+    pub restores: Vec<RestoreStatus>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreStatus {
+    pub item: DataItem,
+    /// The same for the items of one request, and higher for a later one.
+    pub id: u64,
+    pub state: RestoreProgress,
+    /// Where the files are that a path had before.
+    pub previous: Option<String>,
+    pub error: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum RestoreProgress {
+    Pending,
+    Restored,
+    Failed,
+}
+
+impl RestoreStatus {
+    pub fn new(item: DataItem, id: u64, outcome: Option<&RestoreOutcome>) -> Self {
+        let (state, previous, error) = match outcome.cloned() {
+            None => (RestoreProgress::Pending, None, None),
+            Some(RestoreOutcome::Restored { previous }) => {
+                (RestoreProgress::Restored, previous, None)
+            }
+            Some(RestoreOutcome::Failed { message }) => {
+                (RestoreProgress::Failed, None, Some(message))
+            }
+        };
+        Self { item, id, state, previous, error }
+    }
+}
+
+/// The body of `POST /v1/bramble/restore/items`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct ItemRestores {
+    /// The copy of each item. The client uploads those that have no snapshot.
+    pub items: BTreeMap<DataItem, BackupItem>,
+    /// Skips the items that do not wait for a restore.
+    pub resumes: bool,
+    /// For a dry run: the node that is to take the place of the items' lost node.
+    pub node: Option<String>,
+}
+
+/// The access that a restored backup grants once it is confirmed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoredAccess {
+    pub nodes: Vec<String>,
+    /// The users whose passwords and logins wait.
+    pub passwords: Vec<String>,
+    /// The API tokens, as `USER/NAME`.
+    pub tokens: Vec<String>,
+}
+
+impl RestoredAccess {
+    pub fn waiting_in(state: &State) -> Self {
+        let mut access = Self::default();
+        for id in &state.unconfirmed.agents {
+            access.nodes.push(bramble_core::alerts::AlertSubject::node(state, id).name().into());
+        }
+        access.nodes.sort();
+        for (user, held) in &state.unconfirmed.credentials {
+            let (logins, tokens): (Vec<_>, Vec<_>) =
+                held.tokens.iter().partition(|(name, token)| is_login(name, token));
+            if held.password.is_some() || !logins.is_empty() {
+                access.passwords.push(user.clone());
+            }
+            access.tokens.extend(tokens.into_iter().map(|(name, _)| token_id(user, name)));
+        }
+        access
+    }
+
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// A volume or a host path.
@@ -141,6 +228,34 @@ impl DataItemView {
 }
 
 impl DataItemList {
+    pub fn of(state: &State) -> Self {
+        let view = |item: DataItem| {
+            let record = state.item_record(&item);
+            let volume = state.volume_named(&item.to_string()).map(|(_, volume)| volume);
+            let owner = volume.and_then(|volume| volume.node.as_ref());
+            DataItemView {
+                node: item
+                    .path()
+                    .map(|path| path.node.clone())
+                    .or(owner.map(|id| state.agent_name(id))),
+                former_node: record.former_node().map(str::to_string),
+                former_items: state.former_items(&item),
+                project: state.project_of_item(&item).map(|group| group.to_string()),
+                anonymous: volume.is_some_and(|volume| volume.instance_of.is_some()),
+                awaits_restore: record.state.awaits_restore(),
+                has_backup: record.saved_at().is_some(),
+                item,
+            }
+        };
+        let restores = state.restores.iter().map(|(item, intent)| {
+            RestoreStatus::new(item.clone(), intent.id, intent.outcome.as_ref())
+        });
+        Self {
+            cluster: state.cluster.as_ref().map(|cluster| cluster.id.clone()).unwrap_or_default(),
+            items: state.all_data_items().into_iter().map(view).collect(),
+            restores: restores.collect(),
+        }
+    }
     pub fn get(&self, item: &DataItem) -> Option<&DataItemView> {
         self.items.iter().find(|view| view.item == *item)
     }

@@ -464,6 +464,16 @@ operations! {
         /// Replace a host path with a tar archive, and keep its previous files
         PUT ReplacePath: Trusted Stream ?(node: String, path: String), Binary => 200 RestoredPath;
     }
+    "/v1/bramble/restore/items" () Leader {
+        /// Restore several items together, or check that their nodes have the space
+        POST RestoreItems: Trusted Stream ?(dry_run: bool, image: Option<String>, memory_mib: Option<u32>), ItemRestores => 200 Vec<RestoreStatus>;
+    }
+    "/v1/bramble/restore/access" () Leader {
+        /// List the nodes, passwords and tokens that wait since a restore
+        GET GetRestoredAccess: Trusted => 200 RestoredAccess;
+        /// Give them access
+        POST ConfirmRestore: Trusted => 200 RestoredAccess;
+    }
     "/v1/bramble/restore/item" () Leader {
         /// Restore a volume or a host path from the scheduled backups
         POST RestoreItem: Trusted Stream, ItemRestore => 200 RestoredPath;

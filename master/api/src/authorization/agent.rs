@@ -62,6 +62,11 @@ pub(crate) fn check_restricted(
     method: &Method,
     path: &str,
 ) -> Result<(), ApiError> {
+    if state.is_unconfirmed(id) {
+        return Err(ApiError::Forbidden(
+            "this node waits for the confirmation of a restore. Run `bramble backup confirm` on a master",
+        ));
+    }
     let is_allowed = endpoint::find(method, path).is_some_and(|target| {
         match target.endpoint(method).map(|endpoint| scope(endpoint, true)) {
             Some(Scope::ServedApp) => state.is_restricted(id) && serves(state, id, &target),

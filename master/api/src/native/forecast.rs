@@ -88,6 +88,7 @@ pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView
 fn reason(state: &State, app: &App, agent: &AgentId, reason: &Reason) -> ReasonView {
     let (missing, steps) = match reason {
         Reason::InsufficientPorts { missing, .. } => held_port(state, agent, missing),
+        Reason::UnfulfilledConstraint { .. } => absent_pin(state, app),
         _ => None,
     }
     .unwrap_or_else(|| (reason.describe(), reason.remedy()));
@@ -100,6 +101,21 @@ fn reason(state: &State, app: &App, agent: &AgentId, reason: &Reason) -> ReasonV
     let change = keys
         .map_or_else(|| steps.to_string(), |keys| format!("{steps} (in the Compose file: {keys})"));
     ReasonView { reason: reason.as_str().into(), missing, change, steps }
+}
+
+/// Describes the wait of an app for the node that has its data. Removing the pin would leave that data behind.
+fn absent_pin(state: &State, app: &App) -> Option<(String, Remedy)> {
+    let node = app.confined_node()?;
+    let has_data =
+        app.has_local_data() || app.host_data_paths().chain(app.bound_paths()).next().is_some();
+    let is_absent = match state.agent_named(&node) {
+        Some(agent) => !agent.reachable,
+        None => state.removed.values().any(|removed| removed.name == node),
+    };
+    let replace = bramble_core::remedy::Operation::replace_node(&node);
+    let remedy = Remedy::outside(format!("start {node}")).and_run("if it is lost", replace);
+    (has_data && is_absent)
+        .then(|| (format!("the app is pinned to {node}, which has its data"), remedy))
 }
 
 /// Describes which app holds a required port on an agent, and suggests a fix.

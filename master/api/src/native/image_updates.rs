@@ -130,14 +130,16 @@ pub(crate) async fn update(
     watch.timeout_ms = op.timeout.map_or(watch.timeout_ms, |seconds| seconds.saturating_mul(1000));
     let mut response =
         StartedUpdate { deployment_id: watch.deployment_id.to_string(), ..<_>::default() };
-    let mut changes = Vec::new();
+    let (mut changes, mut snapshotted) = (Vec::new(), std::collections::BTreeSet::new());
     for (updated, app) in outdated {
         response.may_migrate_data |= app.may_migrate_data();
         let Some(updated) = updated else {
             changes.push(AppChange::Restart(app.id.clone()));
             continue;
         };
-        let (change, update) = prepare(&leader, updated, Some(&watch)).await?;
+        let (change, mut update) = prepare(&leader, updated, Some(&watch)).await?;
+        // The services of a project have snapshots of the same volumes.
+        update.snapshots.retain(|volume, _| snapshotted.insert(volume.clone()));
         response.previous_version = (app.id == *id).then(|| timestamp::format(update.previous));
         response
             .restore_commands

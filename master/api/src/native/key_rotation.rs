@@ -47,7 +47,11 @@ pub(crate) async fn rotate_keys(
             ApiError::Argument("lost: give the ID of a node that has been removed".into())
         })
     };
-    let lost = lost.map(tombstone).transpose()?;
+    let (agent_id, lost) =
+        (lost.map(bramble_core::model::AgentId::new), lost.map(tombstone).transpose()?);
+    if let Some(agent_id) = agent_id.filter(|id| store.read(|state| state.disks.contains_key(id))) {
+        change::commit(call, Command::ForgetDisk { agent_id }).await?;
+    }
     // The removal of a master has already caused a rotation.
     if lost.as_ref().is_none_or(|node| !node.master)
         || store.read(|state| state.rotations.retired_cas.is_empty() && !state.is_rotation_due())

@@ -7,10 +7,13 @@ use crate::change;
 use crate::error::ApiError;
 use axum::body::Body;
 use bramble_core::command::{BackupChange, Command};
+use bramble_core::level::Gate;
 use bramble_core::model::{Agent, AgentId, DataItem, HostDirectory, State, VolumeId};
 use bramble_core::remedy::{Operation, Remedy};
 use bramble_core::what_if;
-use bramble_protocol::native::{CopyKind, DataItemView, NodeReplacement, ReplaceRequest};
+use bramble_protocol::native::{
+    CopyKind, DataItemList, DataItemView, NodeReplacement, ReplaceRequest,
+};
 use bramble_protocol::operations as op;
 
 struct Succession {
@@ -78,12 +81,8 @@ fn still_running(node: &str) -> ApiError {
 
 /// Returns the items of a lost node that wait for a restore.
 fn awaited_views(state: &State, old: &str) -> impl Iterator<Item = DataItemView> {
-    let items = backups::data_items(state).items.into_iter();
+    let items = DataItemList::of(state).items.into_iter();
     items.filter(move |view| view.awaits_restore && view.former_node.as_deref() == Some(old))
-}
-
-fn awaited(state: &State, old: &str) -> Vec<DataItem> {
-    awaited_views(state, old).map(|view| view.item).collect()
 }
 
 /// Returns the lost node's volumes that have a replica, but a newer backup.
@@ -105,20 +104,27 @@ pub(crate) async fn replace_node(
     let (request, api): (ReplaceRequest, _) = (parse(call, body).await?, call.api());
     let Succession { old, old_id, new } =
         api.store.read(|state| succession(state, &op.agent, request.node.as_deref()))?;
+    let has_disk = api.store.read(|state| state.predecessor_named(&new.id, &old).is_some());
     if let Some(id) = &old_id {
         if !members::stays_silent(call, id).await {
             return Err(still_running(&old));
         }
-        volumes::require_lost_disk(call, id).await?;
+        if !has_disk {
+            volumes::require_lost_disk(call, id).await?;
+        }
     }
     let date = api.store.date();
     let data = api.store.read(|state| {
+        if has_disk {
+            return Vec::new();
+        }
         let on_node = old_id.as_ref().map(|id| {
             api.leader_state().volumes.read(|reports| what_if::data_on(state, reports, id))
         });
         let mut data = on_node.unwrap_or_default();
         data.extend(
-            awaited(state, &old)
+            state
+                .items_lost_with(&old)
                 .into_iter()
                 .map(|item| (item.clone(), what_if::best_backup(state, &item, &old))),
         );
@@ -129,7 +135,14 @@ pub(crate) async fn replace_node(
         return Ok(view);
     }
     let mut outdated = Vec::new();
-    if let Some(id) = &old_id {
+    let (is_one_step, mut removal) =
+        (api.store.read(|state| state.supports(Gate::KnownData)), None);
+    if let Some(id) = &old_id
+        && !has_disk
+    {
+        if is_one_step {
+            removal = Some(api.master()?.administration.removal().await?);
+        }
         outdated = api.store.read(|state| outdated_volumes(state, id, &view));
         volumes::take_from(call, id.as_str(), true).await?;
     }
@@ -147,14 +160,17 @@ pub(crate) async fn replace_node(
         new: new.id,
         outdated,
         host_items,
+        removal,
+        restores: request.restore && is_one_step,
     };
-    change::commit(call, Command::ChangeBackups(replace)).await?;
-    if let Some(id) = &old_id {
+    let index = change::commit(call, Command::ChangeBackups(replace)).await?.index;
+    if let Some(id) = &old_id
+        && !is_one_step
+    {
         members::remove_node(call, id.as_str(), true).await?;
     }
-    let items = api.store.read(|state| awaited(state, &view.old));
-    if request.restore && !items.is_empty() {
-        backups::restore_items(call, items, None).await.map_err(|error| {
+    if request.restore {
+        backups::restore_lost(call, &view.old, index).await.map_err(|error| {
             ApiError::Volume(format!(
                 "{} was replaced, but apps still wait for data: {}",
                 view.old,

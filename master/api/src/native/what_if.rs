@@ -119,7 +119,12 @@ fn app_view(
 ) -> AppLossView {
     let moves_to: Vec<String> =
         outcome.moves_to.iter().map(|id| facts.state.agent_name(id)).collect();
-    let (fate, summary) = match (outcome.running, moves_to.join(", "), outcome.delay_ms / 1000) {
+    // The choice among several nodes depends on their load at that moment.
+    let has_choice = !moves_to.is_empty()
+        && facts.offers.len() > moves_to.len() + 1
+        && facts.state.apps.get(app).is_some_and(|record| !record.app.has_local_data());
+    let nodes = moves_to.join(", ") + if has_choice { " or another node that fits" } else { "" };
+    let (fate, summary) = match (outcome.running, nodes, outcome.delay_ms / 1000) {
         (0, ..) => (AppFate::Down, "stays down".into()),
         (count, nodes, _) if nodes.is_empty() => {
             (AppFate::Continues, format!("continues with {count} of its tasks"))

@@ -213,6 +213,7 @@ async fn handle_stream(
         | StreamRequest::FetchImage { .. }
         | StreamRequest::RestorePath { .. }
         | StreamRequest::LendScratch
+        | StreamRequest::FreeSpace { .. }
         | StreamRequest::QueryLogs(_)
         | StreamRequest::PullImage { .. }
         | StreamRequest::SaveImage { .. }

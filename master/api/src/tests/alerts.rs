@@ -18,7 +18,9 @@ fn subject(kind: AlertKind) -> AlertSubject {
             | AlertKind::ClusterAddress
             | AlertKind::BackupFailed
             | AlertKind::BackupOverdue
-            | AlertKind::BackupUndecided,
+            | AlertKind::BackupUndecided
+            | AlertKind::RestoreFailed
+            | AlertKind::RestoreUnconfirmed,
             _,
         ) => AlertSubject::Cluster,
         (AlertKind::Certificate, _) => AlertSubject::Host(HOST.into()),
@@ -32,7 +34,7 @@ fn subject(kind: AlertKind) -> AlertSubject {
         ) => AlertSubject::Volume("db".into()),
         (AlertKind::ImageSingleCopy, _) => AlertSubject::Image("docker.io/library/db:1".into()),
         (AlertKind::JobFailed | AlertKind::JobPending, _) => AlertSubject::Job(JobName::new("etl")),
-        (AlertKind::PathMissing, _) | (_, AlertScope::Workload) => {
+        (AlertKind::PathMissing | AlertKind::PortUnserved, _) | (_, AlertScope::Workload) => {
             AlertSubject::App(AppId::new("/shop/web"))
         }
         (_, AlertScope::Cluster) => {

@@ -26,8 +26,10 @@ pub(crate) async fn what_if(call: &RequestContext, node: Option<&str>) -> Result
 
 pub(crate) async fn backups(call: &RequestContext) -> Result<Reply, ApiError> {
     let stored = native::backups::stored_backups(call).await?;
-    let (items, omitted) =
-        (call.api().store.read(native::backups::data_items), native::backups::omitted(call));
+    let (items, omitted) = (
+        call.api().store.read(bramble_protocol::native::DataItemList::of),
+        native::backups::omitted(call),
+    );
     Ok(page(
         StatusCode::OK,
         parts::stored_backups(language(&call.headers), &stored, &items, &omitted),

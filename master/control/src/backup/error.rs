@@ -38,6 +38,17 @@ pub enum FullBackupError {
     Damaged(String),
     #[error("no backup in the repository has {0}")]
     NoCopy(bramble_core::model::DataItem),
+    #[error("the volume {0} does not exist")]
+    NoVolume(String),
+    #[error("no node can take the volume")]
+    NoDestination,
+    #[error(
+        "{node} has {} free where it would keep {item}, and the data for that disk has {}. Free some space. If the data \
+         has large sparse files, add --ignore-space",
+        bramble_core::units::format_size(*free_bytes),
+        bramble_core::units::format_size(*need_bytes)
+    )]
+    NoSpace { node: String, item: bramble_core::model::DataItem, need_bytes: u64, free_bytes: u64 },
     #[error(transparent)]
     RestorePlan(#[from] RestorePlanError),
     /// The API or an agent has refused a step, with this message.

@@ -281,7 +281,7 @@ async fn locate(
     agent_id: &AgentId,
 ) -> Result<Option<Part>, FullBackupError> {
     let mut item = item_of(planned);
-    if leader.store.read(|state| state.item_record(&planned.item).awaits_restore) {
+    if leader.store.read(|state| state.item_record(&planned.item).state.awaits_restore()) {
         return Err(bramble_core::backup::ItemError::AwaitsRestore.into());
     }
     if item.kind == ItemKind::Volume {

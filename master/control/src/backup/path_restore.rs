@@ -3,7 +3,8 @@
 use super::FullBackupError;
 use crate::leader::{Directory, DirectorySource, Leader};
 use bramble_core::backup::ItemError;
-use bramble_core::command::{BackupChange, Command};
+use bramble_core::command::{BackupChange, Command, ItemChange};
+use bramble_core::level::Gate;
 use bramble_core::model::{AgentId, DataItem, HostDirectory, PathGrant};
 use bramble_protocol::backup::{PathStatus, PathStep};
 use bramble_protocol::message::StreamRequest;
@@ -37,7 +38,7 @@ impl PathRestore {
     pub async fn begin(leader: &Leader, target: HostDirectory) -> Result<Self, FullBackupError> {
         let (agent_id, record) = leader.store.read(|state| {
             let agent = state
-                .agent_named(&target.node)
+                .agent_with(&target)
                 .ok_or_else(|| ItemError::UnknownNode(target.node.clone()))?;
             if state.is_draining(&agent.id) && !state.instances_mounting(&target).is_empty() {
                 return Err(ItemError::Drained(target.node.clone()));
@@ -50,7 +51,7 @@ impl PathRestore {
             return Err(FullBackupError::Rejected(refusal));
         }
         // On the same node, root may have withdrawn a grant since the backup.
-        let is_successor = record.awaits_restore && record.former_node().is_some();
+        let is_successor = record.state.awaits_restore() && record.former_node().is_some();
         let grants = was_bound.then(|| if is_successor { record.grants } else { Vec::new() });
         let mut restore =
             Self { leader: leader.clone(), target, agent_id, grants, must_release: false };
@@ -94,8 +95,16 @@ impl PathRestore {
                 grants: self.grants.clone(),
                 step: PathStep::Activate,
             };
-            let restored = self.leader.open(&self.agent_id, request).await?.read_response().await?;
-            self.leader.commit(self.release()).await?;
+            let restored: RestoredPath =
+                self.leader.open(&self.agent_id, request).await?.read_response().await?;
+            let command = if self.leader.store.read(|state| state.supports(Gate::KnownData)) {
+                let (item, previous) =
+                    (DataItem::Path(self.target.clone()), restored.previous.clone());
+                Command::ChangeItems(ItemChange::PathRestored { item, previous })
+            } else {
+                self.release()
+            };
+            self.leader.commit(command).await?;
             Ok(restored)
         };
         tokio::spawn(activation).await?

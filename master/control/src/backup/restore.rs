@@ -9,6 +9,7 @@ use crate::vault::copy_for;
 use bramble_core::model::{Node, NodeId, NodeRole, Sealed, State, Time};
 use bramble_io::backup::Backup;
 use bramble_net::{ClusterCa, Identity, JoinToken, NodeKey};
+use bramble_protocol::native::RestoredAccess;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -26,10 +27,13 @@ pub struct Restored {
     pub agents: Vec<String>,
     pub apps: usize,
     pub secrets: usize,
+    /// The nodes and credentials of the backup.
+    pub access: RestoredAccess,
 }
 
 /// Initializes `data_dir` as a node called `name` that is the only master of the cluster in
-/// `backup`. `clock` is this host's time. The node's certificate is written last, because the node
+/// `backup`. `clock` is this host's time. Unless the restore `is_confirmed`, the backup's agents and credentials wait.
+/// The node's certificate is written last, because the node
 /// cannot start without it.
 ///
 /// # Errors
@@ -40,6 +44,7 @@ pub async fn restore(
     name: &str,
     backup: Backup,
     clock: Time,
+    is_confirmed: bool,
 ) -> Result<Restored, BackupError> {
     let ca_key = backup.ca_key.ok_or(BackupError::Missing("CA key"))?;
     let ca = ClusterCa::from_parts(&ca_key, backup.ca_certificate)?;
@@ -77,7 +82,13 @@ pub async fn restore(
     let (name, role) = (node.name.clone(), node.role);
     let own_identity = Identity::load(&identity_dir(data_dir)).ok().flatten();
     let has_retired_keys = own_identity.is_some_and(|identity| identity.ca != ca.certificate());
+    let mut held = state.clone();
+    held.hold_access();
+    let access = RestoredAccess::waiting_in(&held);
     let add_node = |state: &mut State| {
+        if !is_confirmed {
+            *state = held;
+        }
         add_node(state, node, copy);
         if has_retired_keys {
             state.distrust_keys();
@@ -93,6 +104,7 @@ pub async fn restore(
         agents,
         apps,
         secrets,
+        access,
     })
 }
 
@@ -208,7 +220,7 @@ mod tests {
         let at = dir.path().join("new");
         let backup = open(&plaintext, None).expect("opens");
         let clock = Time(1_800_000_000_000);
-        let restored = restore(&at, "pi-9", backup, clock).await.expect("restores");
+        let restored = restore(&at, "pi-9", backup, clock, true).await.expect("restores");
         assert_eq!(restored.cluster_id, old.cluster_id);
         assert_eq!((restored.secrets, restored.removed.len()), (1, 1));
         let new = Master::start(&at).await;
@@ -223,7 +235,7 @@ mod tests {
 
         let at = dir.path().join("plain");
         let backup = open(&without_secrets, None).expect("opens");
-        restore(&at, "pi-9", backup, clock).await.expect("restores without a data key");
+        restore(&at, "pi-9", backup, clock, true).await.expect("restores without a data key");
         let new = Master::start(&at).await;
         new.vault.put("db", &Secret::new(b"x".to_vec())).await.expect("creates a data key");
         new.consensus.shutdown().await;
@@ -247,13 +259,13 @@ mod tests {
             let at = dir.path().join(n.to_string());
             let mut backup = open(&plaintext, None).expect("opens");
             take(&mut backup);
-            assert!(restore(&at, "b", backup, Time(0)).await.is_err(), "{n}");
+            assert!(restore(&at, "b", backup, Time(0), true).await.is_err(), "{n}");
             assert!(!at.exists(), "{n}");
         }
         let at = dir.path().join("k");
         let mut backup = open(&plaintext, None).expect("opens");
         backup.data_key = None;
-        let result = restore(&at, "b", backup, Time(0)).await;
+        let result = restore(&at, "b", backup, Time(0), true).await;
         assert!(matches!(result, Err(BackupError::Missing("data key"))));
         assert!(!at.exists());
     }

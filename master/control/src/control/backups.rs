@@ -1,8 +1,9 @@
-//! Takes the scheduled backup when it is due or requested. A new leader repeats an interrupted one.
+//! Takes the scheduled backup when it is due or requested, and completes restores. A new leader repeats what was
+//! interrupted.
 
 use super::{Control, sleep_or_never};
 use crate::backoff::Backoff;
-use crate::backup::offsite;
+use crate::backup::{complete_restores, offsite};
 use crate::leader::Leader;
 use bramble_core::command::{BackupChange, Command};
 use bramble_core::model::{Agent, BackupSchedule, Time};
@@ -24,13 +25,21 @@ const RECONNECT_POLL: Duration = Duration::from_millis(250);
 const CATCH_UP_DELAY: Duration = Duration::from_secs(10 * 60);
 
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
-    stop.run_until_cancelled(Box::pin(take_backups(control, &control.leader()))).await;
+    let (leader, inherited) = (&control.leader(), control.store.read(|state| state.applied_index));
+    let work = async {
+        if let Err(error) = offsite::stop_runs(leader).await {
+            tracing::warn!(%error, "failed to stop the backup tasks of an earlier leader");
+        }
+        tokio::join!(
+            take_backups(control, leader),
+            complete_restores(leader, inherited),
+            leader.classify_paths()
+        )
+    };
+    stop.run_until_cancelled(Box::pin(work)).await;
 }
 
 async fn take_backups(control: &Control, leader: &Leader) {
-    if let Err(error) = offsite::stop_runs(leader).await {
-        tracing::warn!(%error, "failed to stop the backup tasks of an earlier leader");
-    }
     let (mut changes, mut activity) = (control.store.watch(), control.leader_state.backup.watch());
     let began = Instant::now();
     let was_due = control

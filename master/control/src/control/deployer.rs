@@ -8,7 +8,7 @@ use crate::debounce::Debounce;
 use crate::propose::ProposeError;
 use crate::random_ids::RandomIds;
 use crate::store::Subscription;
-use bramble_core::command::{BackupChange, Command, Rejection};
+use bramble_core::command::{Command, ItemChange, Rejection};
 use bramble_core::deploy;
 use bramble_core::lease::{LEASE_MARGIN_MS, LEASE_MS};
 use bramble_core::model::{AgentId, AppId, Scope, State, Time};
@@ -164,10 +164,10 @@ fn reconcile(
             commands.extend(deploy::stuck(state, now));
         }
         commands.extend(deploy::expired(state, now));
-        let used_paths = state.newly_used_host_paths(scope);
+        let used_paths = state.path_uses(scope);
         let has_used_paths = !used_paths.is_empty();
         if has_used_paths {
-            commands.push(Command::ChangeBackups(BackupChange::PathsUsed(used_paths)));
+            commands.push(Command::ChangeItems(ItemChange::Track(used_paths)));
         }
         commands.extend(deploy::cancel_rebalance(state, now));
         let rebalanced = rebalancing.run(|| {

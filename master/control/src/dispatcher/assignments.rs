@@ -49,7 +49,7 @@ impl SentAssignments {
         {
             let stopped_at = draining.get(&task.id).copied().unwrap_or(state.applied_index);
             let app = state.assigned_app(instance);
-            let used_paths = app.map_or(0, |app| state.used_host_paths(app).len());
+            let used_paths = app.map_or(0, |app| state.required_host_paths(app, agent_id).len());
             let mut desired =
                 (instance.goal == Goal::Running, instance.assigned_version(), used_paths);
             if let Some(before @ (true, ..)) = self.tasks.get(&task.id)
@@ -65,7 +65,7 @@ impl SentAssignments {
                     tracing::error!(task_id = %task.id, "cannot assign task: its app version is no longer retained");
                     continue;
                 };
-                let required = app.map(|app| state.required_host_paths(app, &task.host));
+                let required = app.map(|app| state.required_host_paths(app, agent_id));
                 assignment.spec.required_paths.extend(required.into_iter().flatten());
                 if assignment.spec.network != TaskNetwork::Host {
                     assignment.spec.subnet = state.subnet_share(agent_id);

@@ -141,6 +141,8 @@ impl Dispatcher {
         let expected: BTreeSet<AgentId> = self.store.read(|state| {
             let reachable =
                 state.agents.keys().filter(|id| !state.unreachable_since.contains_key(*id));
+            // The tasks of an unconfirmed agent are not replaced.
+            let reachable = reachable.filter(|id| !state.is_unconfirmed(id));
             reachable.cloned().collect()
         });
         watched.retain(|id, _| expected.contains(id));

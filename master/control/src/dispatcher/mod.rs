@@ -25,6 +25,7 @@ mod session;
 mod simulated;
 mod table_sender;
 mod terms;
+mod unconfirmed;
 mod updates;
 mod volumes;
 
@@ -481,7 +482,12 @@ impl Dispatcher {
         if !self.store.read(|state| AgentRights::of(state, &agent_id).may_receive(&request)) {
             let name = self.store.read(|state| state.agent_name(&agent_id));
             return Err(StreamError::Failed(format!(
-                "{name} is a restricted agent, and cannot be asked for this"
+                "{name} {}, and cannot be asked for this",
+                if self.store.read(|state| state.is_unconfirmed(&agent_id)) {
+                    "waits for the confirmation of a restore"
+                } else {
+                    "is a restricted agent"
+                }
             )));
         }
         let session = self.sessions().get(&agent_id).and_then(|s| s.link.connection().cloned());

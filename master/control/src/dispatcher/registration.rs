@@ -3,7 +3,8 @@
 use super::{DispatchError, Dispatcher};
 use bramble_core::changes::is_registered;
 use bramble_core::command::Command;
-use bramble_core::model::{Agent, AgentId, Scope, State};
+use bramble_core::level::Gate;
+use bramble_core::model::{Agent, AgentId, DiskStamp, Scope, State};
 use bramble_core::taskenv;
 use std::time::Duration;
 
@@ -45,11 +46,12 @@ fn needs_leases(state: &State, agent_id: &AgentId) -> bool {
         .any(|assignment| assignment.spec.disconnect.needs_lease())
 }
 
-/// Registers the agent again whenever the feature level changes, because a higher level may store
-/// more of its data.
-pub(super) async fn register_again(
+/// Records the agent's disk, which may take long on a stalled disk and so must not delay leases. Registers the agent
+/// again whenever the feature level changes, because a higher level may store more of its data.
+pub(super) async fn keep_current(
     dispatcher: &Dispatcher,
     agent: Agent,
+    mut disk: Option<DiskStamp>,
     mut level: u32,
 ) -> DispatchError {
     let mut changes = dispatcher.facts.subscribe();
@@ -62,6 +64,18 @@ pub(super) async fn register_again(
                 return error.into();
             }
             dispatcher.wake(&Scope::Only([agent.id.clone()].into()));
+        }
+        let is_news = |stamp: &mut DiskStamp| {
+            dispatcher.store.read(|state| {
+                state.supports(Gate::KnownData)
+                    && state.disks.get(&agent.id).is_none_or(|known| known.latest != *stamp)
+            })
+        };
+        if let Some(stamp) = disk.take_if(is_news) {
+            let record = Command::RecordDisk { agent_id: agent.id.clone(), stamp };
+            if let Err(error) = dispatcher.propose.propose(record).await {
+                return error.into();
+            }
         }
         if changes.changed().await.is_err() {
             std::future::pending::<()>().await;

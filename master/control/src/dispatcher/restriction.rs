@@ -17,10 +17,14 @@ pub(super) struct AgentRights<'a> {
 }
 
 impl<'a> AgentRights<'a> {
-    /// A node that has been removed counts as restricted while its session ends.
+    /// A node that has been removed counts as restricted while its session ends, and so does an unconfirmed one.
     pub fn of(state: &'a State, id: &'a AgentId) -> Self {
         let is_removed = state.removed.contains_key(&NodeId::new(id.as_str()));
-        Self { state, id, is_restricted: state.is_restricted(id) || is_removed }
+        Self {
+            state,
+            id,
+            is_restricted: state.is_restricted(id) || is_removed || state.is_unconfirmed(id),
+        }
     }
     /// Returns the record to register, without the claims that would affect other nodes.
     pub fn record(&self, mut claimed: Agent, seen_at: Option<IpAddr>) -> Option<Agent> {
@@ -127,6 +131,7 @@ impl<'a> AgentRights<'a> {
         use StreamRequest as Request;
         match request {
             _ if !self.is_restricted => true,
+            _ if self.state.is_unconfirmed(self.id) => false,
             Request::Logs { task_id, .. }
             | Request::Exec { task_id, .. }
             | Request::File { task_id, .. } => self.may_have_run(task_id),
@@ -149,6 +154,7 @@ impl<'a> AgentRights<'a> {
             | Request::InspectImage { .. }
             | Request::Probe(_)
             | Request::LendScratch
+            | Request::FreeSpace { .. }
             | Request::CheckRegistry { .. }
             | Request::QueryLogs(_) => false,
         }

@@ -5,8 +5,8 @@ use super::agent_link::AgentLink;
 use super::inbound::listen;
 use super::restriction::AgentRights;
 use super::updates::{GatewayKind, Updates};
-use super::{DispatchError, Dispatcher, lease, registration, table_sender};
-use bramble_core::model::{Agent, AgentId, NodeId};
+use super::{DispatchError, Dispatcher, lease, registration, table_sender, unconfirmed};
+use bramble_core::model::{Agent, AgentId, DiskStamp, NodeId};
 use bramble_net as frame;
 use bramble_protocol::journal::{Activity, NodeStart, Record};
 use bramble_protocol::message::{TableDigest, ToAgent, ToMaster};
@@ -32,6 +32,8 @@ pub(super) struct Opened<S, R> {
     send: S,
     receive: R,
     hello: Hello,
+    /// Whether the agent waited for the confirmation of a restore when it connected.
+    is_unconfirmed: bool,
 }
 
 struct Hello {
@@ -40,6 +42,7 @@ struct Hello {
     gateway: GatewayKind,
     table: Option<TableDigest>,
     start: Option<NodeStart>,
+    disk: Option<DiskStamp>,
 }
 
 /// Reads and validates the agent's hello. Any existing session is left untouched until the agent is
@@ -53,7 +56,8 @@ pub(super) async fn open<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     let handshake = async {
         let (send, mut receive) = accepted.await?;
         let hello = hello(dispatcher, agent_id, &mut receive).await?;
-        Ok::<_, DispatchError>(Opened { send, receive, hello })
+        let is_unconfirmed = dispatcher.store.read(|state| state.is_unconfirmed(agent_id));
+        Ok::<_, DispatchError>(Opened { send, receive, hello, is_unconfirmed })
     };
     let mut opened = tokio::time::timeout(HELLO_TIMEOUT, handshake)
         .await
@@ -74,6 +78,9 @@ pub(super) async fn open<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     }
     dispatcher.refused.forget(agent_id);
     let seen_at = agent_link.connection().map(|connection| connection.remote_address().ip());
+    if dispatcher.is_restricted(agent_id) {
+        opened.hello.disk = None;
+    }
     let claimed = opened.hello.agent;
     let record =
         dispatcher.store.read(|state| AgentRights::of(state, agent_id).record(claimed, seen_at));
@@ -91,8 +98,19 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     opened: Opened<S, R>,
     (wake, cancel): (&Notify, CancellationToken),
 ) -> Result<(), DispatchError> {
-    let Opened { mut send, receive, hello: Hello { mut agent, gateway, table, start, .. } } =
-        opened;
+    let Opened {
+        mut send,
+        receive,
+        is_unconfirmed,
+        hello: Hello { mut agent, gateway, table, start, disk, .. },
+    } = opened;
+    if is_unconfirmed {
+        return tokio::select! {
+            result = unconfirmed::run(dispatcher, agent_id, send, receive) => result,
+            closed = link.closed() => Err(closed),
+            () = cancel.cancelled() => Ok(()),
+        };
+    }
     let advertised_ip = agent.reach.ip.parse::<IpAddr>().ok();
     if let Some(tunnel) = &mut agent.tunnel {
         let seen =
@@ -128,7 +146,7 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
         result = listen(dispatcher, (agent_id, proxy.as_ref()), receive, outbox, lease_tx) => result,
         result = updates.run(inbox, wake, &cancel) => result,
         closed = link.closed() => Err(closed),
-        error = registration::register_again(dispatcher, agent, level) => Err(error),
+        error = registration::keep_current(dispatcher, agent, disk, level) => Err(error),
         () = wait_for_last_frame(&cancel) => Ok(()),
     }
 }
@@ -155,8 +173,9 @@ async fn hello(
     receive: &mut (impl AsyncRead + Unpin),
 ) -> Result<Hello, DispatchError> {
     let message = frame::read_frame(receive).await?;
-    let Some(ToMaster::Hello { agent, incarnation, serves, table, generation, start, .. }) =
-        message
+    let Some(ToMaster::Hello {
+        agent, incarnation, serves, table, generation, start, disk, ..
+    }) = message
     else {
         return Err(DispatchError::NoHello);
     };
@@ -173,5 +192,5 @@ async fn hello(
         .check_generation(&node, generation)
         .await
         .map_err(|_| crate::propose::ProposeError::NotLeader)?;
-    Ok(Hello { agent, incarnation, gateway, table, start })
+    Ok(Hello { agent, incarnation, gateway, table, start, disk })
 }

@@ -28,7 +28,8 @@ pub async fn serve_forwarded(link: Link, store: Arc<Store>, relayed: mpsc::Sende
         let agent = (role == NodeRole::Agent || !peer.is_master()).then(|| RelayingAgent {
             id: node.agent(),
             address: link.connection.remote_address(),
-            is_restricted: peer.is_restricted,
+            is_restricted: peer.is_restricted
+                || store.read(|state| state.is_unconfirmed(&node.agent())),
         });
         // This fails only once the API has stopped.
         if relayed

@@ -8,7 +8,7 @@ use crate::propose::{Propose, ProposeError};
 use crate::raft_members::Membership;
 use crate::store::Store;
 use bramble_core::autopilot::{MembershipChange, RaftRole};
-use bramble_core::command::{Command, Rejection};
+use bramble_core::command::{Command, Rejection, Removal};
 use bramble_core::level::Gate;
 use bramble_core::model::{NodeId, NodeRole, NodeTombstone, State};
 use bramble_net::{CloseReason, LinkError};
@@ -127,6 +127,15 @@ impl Administration {
         result.or_else(|error| self.removed(node_id.as_str()).ok_or(error))
     }
 
+    /// Generates the join token that follows the removal of a node. Runs on the leader.
+    ///
+    /// # Errors
+    /// This master cannot encrypt the token.
+    pub async fn removal(&self) -> Result<Removal, AdministrationError> {
+        let (token, sealed) = self.ca.new_token().await?;
+        Ok(Removal { join_secret_sha256: self.ca.admitting_digest(&token), sealed })
+    }
+
     async fn commit_removal(&self, node_id: &NodeId) -> Result<RemovedNode, AdministrationError> {
         if *node_id == self.node_id {
             // A leader cannot remove itself. It must transfer leadership first.
@@ -137,8 +146,7 @@ impl Administration {
         }
         let (node_name, master, tasks) = self.node_summary(node_id);
         let name = node_name.ok_or_else(|| AdministrationError::Unknown(node_id.to_string()))?;
-        let (token, sealed) = self.ca.new_token().await?;
-        let join_secret_sha256 = self.ca.admitting_digest(&token);
+        let Removal { join_secret_sha256, sealed } = self.removal().await?;
         let command = Command::RemoveNode {
             awaits_volumes: self.store.read(|state| state.supports(Gate::KnownData)),
             node_id: node_id.clone(),

@@ -29,6 +29,7 @@ texts! {
     repository: "Repository", "저장소", "仓库", "リポジトリ";
     repository_hint: "s3:https://HOST/BUCKET, sftp:USER@HOST:PATH, or a directory on a node", "s3:https://HOST/BUCKET, sftp:USER@HOST:PATH 또는 노드의 디렉터리", "s3:https://HOST/BUCKET、sftp:USER@HOST:PATH 或节点上的目录", "s3:https://HOST/BUCKET、sftp:USER@HOST:PATH、またはノード上のディレクトリ";
     repository_password: "Repository password", "저장소 비밀번호", "仓库密码", "リポジトリのパスワード";
+    damaged_backup: "Damaged", "손상됨", "已损坏", "破損";
     restore_item: "Restore", "복원", "恢复", "復元";
     schedule_backups: "Schedule backups", "백업 예약", "设置定时备份", "バックアップを予約";
     scheduled_backups: "Scheduled backups", "예약된 백업", "定时备份", "定期バックアップ";

@@ -3,6 +3,8 @@
 texts! {
     backup_failed: "The backup failed", "백업에 실패했습니다", "备份失败", "バックアップに失敗しました";
     backup_undecided: "A large host path is not backed up", "용량이 큰 호스트 경로가 백업되지 않습니다", "有一个较大的主机路径未备份", "容量の大きいホストパスがバックアップされていません";
+    restore_failed: "A restore has failed", "복원에 실패했습니다", "恢复失败", "復元に失敗しました";
+    restore_unconfirmed: "A restore waits for its confirmation", "복원이 확인을 기다리고 있습니다", "恢复正在等待确认", "復元が確認を待っています";
     path_missing: "A host path is missing", "호스트 경로가 없습니다", "缺少主机路径", "ホストパスが見つかりません";
     backup_overdue: "A backup is overdue", "백업이 지연되고 있습니다", "备份已逾期", "バックアップが遅れています";
     certificate_faulty: "Needs attention", "확인 필요", "需要处理", "要確認";

@@ -20,10 +20,18 @@ pub(super) fn what_if_button(t: Language) -> Markup {
 pub(super) fn replace_button(context: &Context<'_>, lost: &Agent) -> Markup {
     let (t, id, mut candidates) = (context.t, format!("replace-{}", lost.id), context.nodes());
     candidates.retain(|agent| agent.reachable && !context.state.is_draining(&agent.id));
-    candidates
-        .sort_by_key(|agent| (agent.name != lost.name, context.state.tasks_on(&agent.id).count()));
-    let options: Vec<_> =
+    let lost_at = context.state.unreachable_since.get(&lost.id);
+    let is_successor = |agent: &Agent| {
+        let node = context.state.nodes.get(&bramble_core::model::NodeId::new(agent.id.as_str()));
+        agent.name == lost.name || node.map(|node| &node.admitted_at) >= lost_at
+    };
+    candidates.sort_by_key(|agent| (agent.name != lost.name, !is_successor(agent)));
+    let mut options: Vec<_> =
         candidates.iter().map(|agent| (agent.id.as_str(), agent.name.as_str())).collect();
+    // A node that was there before is not proposed.
+    if candidates.first().is_none_or(|agent| !is_successor(agent)) {
+        options.insert(0, ("", ""));
+    }
     let (title, body) = (
         format!("{}: {}", t.replace_node(), lost.name),
         json!({"node": "{node}", "restore": true}),

@@ -52,6 +52,7 @@ pub fn stored_backups(
                 details open[at == 0] {
                     summary {
                         (time::ago(backup_time(&backup.id).unwrap_or_default())) " " code { (backup.id) } " "
+                        @if backup.damaged { (badge(Tone::Bad, t.damaged_backup())) " " }
                         @if backup.partial { (badge(Tone::Bad, t.partial_backup())) }
                     }
                     (items(t, backup, list))

@@ -101,6 +101,7 @@ impl SimulatedAgent {
         let table = self.table.digest();
         ToMaster::Hello {
             start: None,
+            disk: None,
             agent: self.record.clone(),
             incarnation,
             services,

@@ -131,7 +131,7 @@ pub fn restore(cluster: &Cluster, backup: FullBackup, passphrase: &Path) {
             repository_flags(node, "restic")
         }
     };
-    run(node, &format!("restore --all --yes {source}"), passphrase);
+    run(node, &format!("restore --all --yes --confirm {source}"), passphrase);
     // `check` must find the saved contents again.
     for mode in PATH_MODES.into_iter().filter(|_| cfg!(target_arch = "x86_64")) {
         let app = format!("{mode}/app");

@@ -132,6 +132,7 @@ async fn session(
             table: None,
             generation: u64::MAX,
             start: None,
+            disk: None,
         },
         ToMaster::Offer(from_value(offer).unwrap()),
         ToMaster::Volumes(vec![(volume.clone(), Some(report))]),

@@ -4,6 +4,7 @@ mod acknowledged;
 mod constraints;
 mod converges;
 mod frameworks;
+mod host_data;
 mod leases;
 mod log_matching;
 mod no_overcommit;
@@ -78,6 +79,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(acknowledged::Acknowledged::default()),
         Box::new(reads::LinearizableReads),
         Box::new(one_agent::OneAgent),
+        Box::new(host_data::NoEmptyStart),
         Box::new(leases::OneLeaseHolder),
         Box::new(no_overcommit::NoOvercommit::default()),
         Box::new(constraints::Constraints::default()),

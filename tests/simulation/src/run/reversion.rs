@@ -18,11 +18,6 @@ fn volume(world: &World, name: &str) -> Option<(VolumeId, VolumeRecord)> {
 }
 
 impl Run {
-    fn pass(&mut self, duration: Duration) -> Result<(), String> {
-        let end = self.world.now + duration;
-        self.until(duration * 2, "time passes", |world| world.now >= end)
-    }
-
     fn power_cycle(&mut self, node: usize, while_off: impl FnOnce()) {
         self.world.inject(Fault::Reboot(node));
         while_off();
@@ -57,7 +52,7 @@ impl Run {
             (0..NODES).for_each(|other| self.world.inject(Fault::Heal(node, other)));
         }
         self.until(LIVENESS_TIMEOUT, "the reverted volume is fenced", |world| {
-            volume(world, name).is_some_and(|(_, volume)| volume.is_reverted)
+            volume(world, name).is_some_and(|(_, volume)| volume.state.is_reverted())
         })?;
         self.pass(Duration::from_secs(8))?;
         if storage.disk(replica).versions(&id).any(|version| Some(version) == newest) {

@@ -80,7 +80,7 @@ impl Run {
             for (_, heal) in heals.extract_if(.., |(at, _)| *at <= now) {
                 self.world.inject(heal);
             }
-            if storage.ledger().records.values().any(|volume| volume.is_reverted) {
+            if storage.ledger().records.values().any(|volume| volume.state.is_reverted()) {
                 return Err(
                     self.failed("only reverted disks are fenced", "no disk went back in time")
                 );

@@ -66,6 +66,10 @@ impl VolumeDisk {
         Self { root, file_systems, condition: Mutex::default() }
     }
 
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
     pub fn data_dir(&self) -> PathBuf {
         self.root.join("data")
     }

@@ -118,7 +118,7 @@ impl Ledger {
                 lineage.tips.remove(&version);
             }
             // The cluster does not know yet that the volume had data.
-            if self.records.get(id).is_some_and(|volume| !volume.provisioned) {
+            if self.records.get(id).is_some_and(|volume| !volume.state.is_provisioned()) {
                 lineage.restored.insert(0);
             }
         }

@@ -12,7 +12,7 @@ pub use disk::{DiskFault, VolumeDisk};
 pub use ledger::{Ledger, Promise};
 pub use operator::Operator;
 pub use streams::{SimulatedPeers, serve};
-pub use workload::{JOB, VOLUMES, counter};
+pub use workload::{JOB, VOLUMES, counter, create_volume, writer};
 
 use crate::world::{MASTERS, NODES, World};
 use bramble_core::model::{AgentId, State};
@@ -80,7 +80,7 @@ impl Storage {
                 replica.state == bramble_core::model::ReplicaState::InSync
                     && self.disk(node).newest_copy(id) == head
             });
-            let is_settled = volume.provisioned
+            let is_settled = volume.state.is_provisioned()
                 && volume.operation.is_none()
                 && (live == head && ledger.head(id) > 0)
                 && (in_sync.count(), volume.active_replicas().count())

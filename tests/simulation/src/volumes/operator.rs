@@ -79,7 +79,7 @@ impl Operator {
             let lost = state
                 .volumes
                 .values()
-                .filter(|volume| volume.awaits_restore && volume.node.is_none());
+                .filter(|volume| volume.state.awaits_restore() && volume.node.is_none());
             Vec::from_iter(lost.map(|volume| DataItem::Volume(volume.name.clone())))
         });
         for item in lost {

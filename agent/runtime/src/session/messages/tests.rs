@@ -123,6 +123,7 @@ async fn the_handshake_is_hello_then_welcome() {
                 hello,
                 Some(ToMaster::Hello {
                     start: None,
+                    disk: None,
                     generation: 3,
                     agent: record(),
                     incarnation: 7,
@@ -137,7 +138,7 @@ async fn the_handshake_is_hello_then_welcome() {
         });
         let (mut receive, mut send) = split(leader_end);
         let result =
-            within(handshake(&record(), (7, None), 3, None, &mut send, &mut receive)).await;
+            within(handshake(&record(), (7, None), 3, (None, None), &mut send, &mut receive)).await;
         assert_eq!(result.err().map(|error| error.to_string()).as_deref(), expected);
         leader.await.unwrap();
     }

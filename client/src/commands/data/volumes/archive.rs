@@ -93,24 +93,24 @@ pub(crate) async fn import_with(
     name: &str,
     send: impl Future<Output = Result<VolumeView>>,
 ) -> Result<()> {
-    let is_new = match client.call(op::GetVolume::new(name).usage(Some(false))).await {
-        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => true,
-        response => response.map(|_| false)?,
-    };
-    if is_new {
-        client
-            .send(
-                op::CreateVolume::new(),
-                &VolumeSettings { name: Some(name.into()), awaits_data: true, ..<_>::default() },
-            )
-            .await?;
-    }
+    let is_new = create_for_import(client, name).await?;
     let begun = send.await;
     if begun.is_err() && is_new {
         // The import's error matters more than a failure to clean up.
         let _ = client.call(op::RemoveVolume::new(name)).await;
     }
     replace_data(client, begun.context("nothing was imported")?).await
+}
+
+/// Creates a volume that waits for its data, unless it exists. Returns whether it is new.
+pub(crate) async fn create_for_import(client: &Client, name: &str) -> Result<bool> {
+    match client.call(op::GetVolume::new(name).usage(Some(false))).await {
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {}
+        response => return Ok(response.map(|_| false)?),
+    }
+    let settings = VolumeSettings { name: Some(name.into()), awaits_data: true, ..<_>::default() };
+    client.send(op::CreateVolume::new(), &settings).await?;
+    Ok(true)
 }
 
 fn read_archive(

@@ -11,7 +11,7 @@ pub(crate) use node_removal::NodeVolumes;
 pub(crate) use operations::wait_for_replication;
 pub(crate) use operations::{is_of_project, name_in_backups, remove_unused};
 
-pub(crate) use archive::import_with;
+pub(crate) use archive::{create_for_import, import_with};
 pub(crate) use operations::follow;
 
 use crate::api::Client;

@@ -65,6 +65,8 @@ pub enum VolumeConflict {
         volume: String,
     },
     AwaitsRestore(crate::model::DataItem),
+    /// The app has written to this path of another node.
+    PathElsewhere(crate::model::HostDirectory),
     NoBtrfs {
         reason: String,
     },
@@ -89,7 +91,7 @@ impl State {
     /// Returns whether a task is on a drained node, and its app cannot start on another one.
     pub fn is_stranded(&self, app: &App, task: &Task) -> bool {
         let is_tied = app.has_local_data() || app.wants_devices() || app.pinned_node().is_some();
-        is_tied && self.is_draining(&task.agent_id)
+        self.is_draining(&task.agent_id) && (is_tied || self.is_anchored(app))
     }
 
     /// Returns whether an agent is draining.

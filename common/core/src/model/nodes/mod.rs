@@ -1,6 +1,7 @@
 //! Nodes: their membership, resources and health.
 
 pub(super) mod agent;
+pub(super) mod disk;
 pub(super) mod drain;
 pub(super) mod host_alert;
 pub(super) mod join_token;

@@ -34,6 +34,9 @@ pub struct Vitals {
     /// Whether the node runs tasks as plain processes (`--isolation none`).
     #[serde(default, skip_serializing_if = "::core::ops::Not::not")]
     pub trial: bool,
+    /// The IPv4 addresses of the host. Empty if the node does not report them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<::core::net::Ipv4Addr>,
 }
 
 impl Vitals {

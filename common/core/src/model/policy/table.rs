@@ -136,7 +136,7 @@ labels! {
 
         /// Declares that these paths are the same on all nodes, or disposable. Backups leave them out, and the app
         /// never waits for them.
-        "BRAMBLE_STATELESS_PATHS", "Host paths of the app's volumes, separated by commas";
+        LABEL_STATELESS_PATHS = "BRAMBLE_STATELESS_PATHS", "Host paths of the app's volumes, separated by commas";
         stateless_paths() -> Vec<&'a str> = parse::comma_list, Warn, NEW_TASKS;
 
         /// Sets the owner and mode of secret files. Otherwise, only the task's user can read them.

@@ -72,7 +72,6 @@ impl AppRecord {
             notes: <_>::default(),
             scaled_to_zero: false,
             first_pulls: BTreeMap::new(),
-            used_host_paths: <_>::default(),
             updates: <_>::default(),
             last_task: None,
             stopped_during_pull: None,

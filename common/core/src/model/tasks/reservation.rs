@@ -162,7 +162,7 @@ impl State {
     /// Whether a reservation has lost its node, and waits for a restore onto another.
     pub(crate) fn is_unplaced(&self, reservation: &Reservation) -> bool {
         let mut volumes = reservation.volume_ids().filter_map(|id| self.volumes.get(id));
-        volumes.any(|volume| volume.awaits_restore && volume.node.is_none())
+        volumes.any(|volume| volume.state.awaits_restore() && volume.node.is_none())
     }
 
     /// Returns whether an instance of an app can use a reservation's data.

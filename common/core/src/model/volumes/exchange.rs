@@ -228,8 +228,8 @@ impl State {
             exclusive: operation.stops_tasks && self.tasks_mounting(id).next().is_none(),
         });
         Primary {
-            provisioned: volume.provisioned,
-            replaces_missing: volume.awaits_restore && !volume.provisioned,
+            provisioned: volume.state.is_provisioned(),
+            replaces_missing: volume.state.awaits_restore() && !volume.state.is_provisioned(),
             seed: volume.seed.clone(),
             interval_ms: volume.replication.map(|replication| replication.interval_ms),
             replicas: volume

@@ -3,8 +3,10 @@
 //! The log holds a volume's owner and epoch, and whether each replica is in sync. It does not hold
 //! the replication rounds.
 
+use crate::model::item_state::with_item_state;
 use crate::model::{
-    AgentId, AppId, SnapshotId, State, StoredVolume, Time, VolumeId, VolumeRetention,
+    AgentId, AppId, ItemEvent, ItemState, SnapshotId, State, StoredVolume, Time, VolumeId,
+    VolumeRetention,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -28,48 +30,42 @@ pub const FAILOVER_AFTER_MIN_MS: u64 = crate::lease::LEASE_MS + crate::lease::LE
 /// The number of voters that automatic failover requires.
 pub const FAILOVER_VOTERS_MIN: usize = 3;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VolumeRecord {
-    /// Unique in the cluster.
-    pub name: String,
-    pub created_at: Time,
-    /// The path of the app or group whose permissions apply to the volume.
-    pub scope: String,
-    pub labels: BTreeMap<String, String>,
-    /// Set for a persistent volume of an app instance, which is released with its reservation.
-    pub instance_of: Option<AppId>,
-    /// The owner, which holds the primary copy. `None` until the volume is first used.
-    pub node: Option<AgentId>,
-    /// 0 if the user gave no size.
-    pub size_bytes: u64,
-    pub format: VolumeFormat,
-    pub replication: Option<Replication>,
-    /// Incremented whenever the owner changes. Replicas reject snapshots from other epochs.
-    pub epoch: u64,
-    /// Whether an owner has created the data. From then on, missing data is an error.
-    pub provisioned: bool,
-    /// The files image from which the owner populates the new volume.
-    pub seed: Option<String>,
-    /// The other nodes that hold data of the volume.
-    pub replicas: BTreeMap<AgentId, Replica>,
-    pub operation: Option<VolumeOperation>,
-    /// The failure of the last operation.
-    pub failure: Option<OperationFailure>,
-    /// The operation ID of the last move that succeeded.
-    #[serde(default)]
-    pub last_move: Option<u64>,
-    /// The data is only in a backup, and no task starts until it has been imported.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub awaits_restore: bool,
-    /// The owner's disk went back in time, and no task starts until the volume has failed over.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_reverted: bool,
-    /// When the last scheduled backup with this volume began.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub backed_up_at: Option<Time>,
-    /// Set once the volume's instance has been removed. Unless it is named, the volume then expires.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub retention: Option<VolumeRetention>,
+with_item_state! {
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct VolumeRecord {
+        /// Unique in the cluster.
+        pub name: String,
+        pub created_at: Time,
+        /// The path of the app or group whose permissions apply to the volume.
+        pub scope: String,
+        pub labels: BTreeMap<String, String>,
+        /// Set for a persistent volume of an app instance, which is released with its reservation.
+        pub instance_of: Option<AppId>,
+        /// The owner, which holds the primary copy. `None` until the volume is first used.
+        pub node: Option<AgentId>,
+        /// 0 if the user gave no size.
+        pub size_bytes: u64,
+        pub format: VolumeFormat,
+        pub replication: Option<Replication>,
+        /// Incremented whenever the owner changes. Replicas reject snapshots from other epochs.
+        pub epoch: u64,
+        /// The files image from which the owner populates the new volume.
+        pub seed: Option<String>,
+        /// The other nodes that hold data of the volume.
+        pub replicas: BTreeMap<AgentId, Replica>,
+        pub operation: Option<VolumeOperation>,
+        /// The failure of the last operation.
+        pub failure: Option<OperationFailure>,
+        /// The operation ID of the last move that succeeded.
+        #[serde(default)]
+        pub last_move: Option<u64>,
+        /// When the last scheduled backup with this volume began.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub backed_up_at: Option<Time>,
+        /// Set once the volume's instance has been removed. Unless it is named, the volume then expires.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub retention: Option<VolumeRetention>,
+    }
 }
 
 /// How a node stores a volume.
@@ -231,14 +227,13 @@ impl VolumeRecord {
             format: VolumeFormat::Directory,
             replication: None,
             epoch: 1,
-            provisioned: false,
+            state: ItemState::New,
             seed: None,
             replicas: BTreeMap::new(),
             operation: None,
             failure: None,
             last_move: None,
-            awaits_restore: false,
-            is_reverted: false,
+
             backed_up_at: None,
             retention: None,
         }
@@ -273,7 +268,7 @@ impl VolumeRecord {
     /// The number of replicas that the volume should have besides the primary. A copy from before a
     /// restore would be empty, and a failover could use it.
     pub fn desired_replicas(&self) -> usize {
-        let replication = self.replication.filter(|_| !self.awaits_restore);
+        let replication = self.replication.filter(|_| !self.state.awaits_restore());
         replication.map_or(0, |replication| replication.copies.saturating_sub(1) as usize)
     }
 
@@ -285,7 +280,8 @@ impl VolumeRecord {
 
     /// Makes data that was found on a node the primary copy.
     pub(crate) fn take_over(&mut self, agent_id: &AgentId, data: &StoredVolume) {
-        (self.node, self.provisioned, self.seed) = (Some(agent_id.clone()), true, None);
+        (self.node, self.seed) = (Some(agent_id.clone()), None);
+        self.state.apply(ItemEvent::Provision);
         self.epoch = self.epoch.max(data.epoch.saturating_add(1));
         self.format = data.format;
         self.size_bytes = self.size_bytes.max(data.file_bytes / 2);
@@ -293,9 +289,9 @@ impl VolumeRecord {
 
     /// Forgets the data and keeps the settings.
     pub(crate) fn reset(&mut self) {
-        (self.node, self.provisioned, self.operation, self.failure) = (None, false, None, None);
+        (self.node, self.operation, self.failure) = (None, None, None);
         self.replicas.clear();
-        self.is_reverted = false;
+        self.state.apply(ItemEvent::Detach);
         self.retention = None;
         if self.replication.is_some() {
             self.format = VolumeFormat::Btrfs;

@@ -1,17 +1,18 @@
 //! The endpoints for backups and restores.
 
+mod confirmation;
 mod data;
+mod item_restores;
 mod items;
 mod repository;
 mod restore;
 mod schedule;
 mod state;
 
+pub(crate) use confirmation::{confirm_restore, unconfirmed_access};
 pub(crate) use data::{replace_path, send_data};
-pub(crate) use items::{
-    data_items, list_items, record_backup, restore_item, restore_items, skip_restore,
-    stored_backups,
-};
+pub(crate) use item_restores::{restore_item, restore_items, restore_lost, stored_backups};
+pub(crate) use items::{list_items, record_backup, skip_restore};
 pub(crate) use repository::use_repository;
 pub(crate) use restore::restore;
 pub(crate) use schedule::{
@@ -82,9 +83,25 @@ fn leader(call: &RequestContext) -> Result<Leader, ApiError> {
 /// Stored options may name volumes that are gone.
 fn resolve_options(state: &State, options: BackupOptions) -> Result<BackupOptions, ApiError> {
     options.host_directories.iter().try_for_each(|directory| check_host_path(&directory.path))?;
+    let is_excluded = |text: &String| {
+        state
+            .backups
+            .as_ref()
+            .is_some_and(|backups| backups.settings.options.exclude.contains(text))
+    };
     let resolve = |text: String| match state.find_volume(&text) {
         Some((_, volume)) => Ok(volume.name.clone()),
-        None if text.starts_with('/') => Ok(text),
+        None if text.starts_with('/') => {
+            let items = state.all_data_items();
+            let mut paths = items.iter().filter_map(|item| item.path().map(|it| &it.path));
+            let is_below = |path: &String| std::path::Path::new(path).starts_with(&text);
+            if paths.any(is_below) || is_excluded(&text) {
+                return Ok(text);
+            }
+            Err(ApiError::Argument(format!(
+                "exclude: no app keeps data in or below '{text}'. `bramble node what-if` lists the paths"
+            )))
+        }
         None => Err(ApiError::VolumeUnknown(text)),
     };
     let exclude = options.exclude.into_iter().map(resolve).collect::<Result<_, _>>()?;

@@ -9,7 +9,10 @@ use crate::transport::body;
 use axum::body::Body;
 use bramble_core::backup::{RestorePlan, RestoreRequest, plan_restore};
 use bramble_core::command::{BackupChange, Command, RestoredRecord};
-use bramble_core::model::{DataItem, HostDirectory, ItemRecord, NodeRole, RestoreRecord, State};
+use bramble_core::level::Gate;
+use bramble_core::model::{
+    DataItem, HostDirectory, ItemRecord, ItemState, NodeRole, RestoreRecord, State,
+};
 use bramble_io::backup::BACKUP_BYTES_MAX;
 use bramble_master::backup::FullBackupError;
 use bramble_master::backup::{SavedCluster, inspect_path, loaded_images};
@@ -135,7 +138,7 @@ async fn await_directories(
             continue;
         }
         if has_apps {
-            pending.extend(current.item_record(&new).awaits_restore.then_some(old));
+            pending.extend(current.item_record(&new).state.awaits_restore().then_some(old));
             continue;
         }
         let grants = if item.grants.is_empty() {
@@ -165,7 +168,12 @@ async fn await_directories(
                 project,
                 grants,
                 former_nodes: vec![old.node.clone()],
-                awaits_restore: true,
+                state: ItemState::Lost,
+                apps: if current.supports(Gate::KnownData) {
+                    saved.state.item_record(&name).apps
+                } else {
+                    [].into()
+                },
                 ..<_>::default()
             };
             plan.records.insert(0, RestoredRecord::Item(new, record));

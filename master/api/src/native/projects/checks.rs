@@ -118,6 +118,21 @@ pub(super) fn plan(
             plan.notes.push(format!("{} keeps the image to which it was rolled back. `{update}` tries the newer one again", app.id));
         }
     }
+    if !state.projects.contains_key(deployment.group)
+        && state.services_of(deployment.group).next().is_none()
+    {
+        let mounts = outcome.values().flatten().flat_map(|app| app.named_mounts());
+        let volumes = mounts.filter_map(|mount| Some(state.volume_named(mount.name)?.1));
+
+        let inherited = volumes.filter(|volume| {
+            volume.state.is_provisioned()
+                && volume.labels.contains_key(bramble_core::model::LABEL_PROJECT)
+        });
+        let names = BTreeSet::from_iter(inherited.map(|volume| &volume.name));
+        plan.warnings.extend(names.into_iter().map(|name| {
+            format!("the volume {name} has the data of an earlier project, which this one continues with")
+        }));
+    }
     if !dangers.is_empty() && !request.options.unchecked {
         let advice = if deployment.cause == RevisionCause::Browser {
             ""

@@ -67,19 +67,6 @@ async fn send_archive(
     Ok(end_data(&mut stream.send).await.is_ok())
 }
 
-pub(crate) async fn begin_rollback(
-    call: &RequestContext,
-    id: &VolumeId,
-    snapshot: SnapshotId,
-) -> Result<VolumeView, ApiError> {
-    commit(
-        call,
-        VolumeChange::Begin { id: id.clone(), kind: OperationKind::Rollback { snapshot } },
-    )
-    .await?;
-    view_of(call, id)
-}
-
 /// Returns a volume that can receive data, and its owner. A volume without a node is placed first.
 pub(crate) async fn prepare_import(
     call: &RequestContext,
@@ -88,7 +75,7 @@ pub(crate) async fn prepare_import(
 ) -> Result<(VolumeId, AgentId), ApiError> {
     let Target { id, volume, .. } = Target::find(call, name)?;
     volume.check_idle().map_err(rejected)?;
-    if volume.is_reverted {
+    if volume.state.is_reverted() {
         let failover = Operation::FailOver { volume: name.to_string(), node: None, force: false };
         return Err(ApiError::Volume(format!(
             "{name} went back in time, and its replica has newer data"
@@ -214,7 +201,9 @@ impl<'a> Target<'a> {
     }
 
     async fn begin_rollback(&self, snapshot: SnapshotId) -> Result<VolumeView, ApiError> {
-        begin_rollback(self.call, &self.id, snapshot).await
+        let (id, kind) = (self.id.clone(), OperationKind::Rollback { snapshot });
+        commit(self.call, VolumeChange::Begin { id, kind }).await?;
+        view_of(self.call, &self.id)
     }
 }
 

@@ -8,8 +8,8 @@ mod settings;
 mod views;
 
 pub(crate) use data::{
-    begin_rollback, export, import, inspect_files, prepare_import, remove_snapshot, roll_back,
-    take_snapshot, update_files, upload,
+    export, import, inspect_files, prepare_import, remove_snapshot, roll_back, take_snapshot,
+    update_files, upload,
 };
 pub(crate) use ownership::{cancel, fail_over, move_to, take_from};
 pub(crate) use rejoin::require_lost_disk;
@@ -62,7 +62,10 @@ async fn measured(call: &RequestContext, name: &str) -> Result<VolumeView, ApiEr
     best.ok_or_else(|| ApiError::VolumeUnknown(name.into()))
 }
 
-fn find(call: &RequestContext, name: &str) -> Result<(VolumeId, VolumeRecord), ApiError> {
+pub(super) fn find(
+    call: &RequestContext,
+    name: &str,
+) -> Result<(VolumeId, VolumeRecord), ApiError> {
     let found = call
         .api()
         .store
@@ -82,7 +85,7 @@ async fn commit(call: &RequestContext, change: VolumeChange) -> Result<(), ApiEr
     change::commit(call, Command::ChangeVolume(change)).await.map(drop)
 }
 
-fn view_of(call: &RequestContext, id: &VolumeId) -> Result<VolumeView, ApiError> {
+pub(super) fn view_of(call: &RequestContext, id: &VolumeId) -> Result<VolumeView, ApiError> {
     let mut all = views::recorded(call, Some(id)).into_values();
     let view = all.find(|view| view.id == id.as_str() && view.name.is_some());
     view.ok_or_else(|| ApiError::VolumeUnknown(id.to_string()))

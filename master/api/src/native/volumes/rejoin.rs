@@ -64,7 +64,9 @@ pub(crate) async fn require_lost_disk(
         api.leader_state().volumes.read(|reports| {
             let mut volumes = state.volumes.iter();
             let holder = volumes.find_map(|(id, volume)| {
-                rejoined_owner(reports, id, volume).filter(|_| volume.node.as_ref() == Some(old))
+                let new = rejoined_owner(reports, id, volume)?;
+                (volume.node.as_ref() == Some(old) && !state.has_older_image_of(new, old))
+                    .then_some(new)
             });
             holder.map(|new| state.agent_name(new))
         })

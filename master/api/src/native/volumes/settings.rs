@@ -182,7 +182,7 @@ pub(crate) async fn remove(
             record.owner_report(reports, &id).is_some_and(|report| report.data.is_none())
         };
         record.node.as_ref().is_some_and(|owner| !state.is_reachable(owner))
-            || (record.provisioned && call.api().leader_state().volumes.read(is_missing))
+            || (record.state.is_provisioned() && call.api().leader_state().volumes.read(is_missing))
     };
     let force = force && call.api().store.read(is_lost);
     if volume.named || (force && volume.name.is_some()) {

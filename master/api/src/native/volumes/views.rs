@@ -127,7 +127,7 @@ impl Context<'_> {
         let Self { state, reports, .. } = *self;
         let owner = volume.owner_report(reports, id);
         view.name = Some(volume.name.clone());
-        view.awaits_restore = volume.awaits_restore;
+        view.awaits_restore = volume.state.awaits_restore();
         view.rejoined_host = rejoined_owner(reports, id, volume).map(|new| state.agent_name(new));
         view.last_backup = volume.backed_up_at.map(timestamp::format);
         view.named = volume.instance_of.is_none();

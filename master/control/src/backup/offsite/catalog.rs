@@ -134,6 +134,7 @@ pub(super) fn backups(snapshots: &[ResticSnapshot], state: &State) -> Vec<Stored
         .filter_map(DataItem::path)
         .map(|host| BackupItem::new(ItemKind::HostDirectory, &host.path, &host.node))
         .collect();
+    let damaged = state.is_repository_damaged();
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for snapshot in snapshots {
         groups.entry((snapshot.backup(), &snapshot.hostname)).or_default().push(snapshot);
@@ -154,6 +155,7 @@ pub(super) fn backups(snapshots: &[ResticSnapshot], state: &State) -> Vec<Stored
                 id: id?.into(),
                 host: host.clone(),
                 snapshot: state.id.clone(),
+                damaged,
                 partial: tagged(COMPLETE).is_none() || !missing.is_empty(),
                 items: items.filter(|item| !missing.contains(&path_of(item))).collect(),
                 missing: missing.iter().filter_map(|path| item_at(path)).collect(),

@@ -6,9 +6,9 @@ use super::repairs;
 use super::session::{Mount, Session, Setup};
 use crate::backup::FullBackupError;
 use crate::leader::{Directory, Leader};
-use bramble_core::model::{Repository, Snapshot};
+use bramble_core::model::{Repository, Snapshot, StoredCopy};
 use bramble_net::{end_data, write_data};
-use bramble_protocol::backup::{BackupItem, StoredBackup};
+use bramble_protocol::backup::StoredBackup;
 use bramble_protocol::volume::VolumeRequest;
 use std::time::Duration;
 
@@ -85,10 +85,10 @@ pub async fn read_file<F: Future<Output = Result<(), FullBackupError>>>(
 pub async fn restore_directory(
     leader: &Leader,
     repository: &Repository,
-    item: &BackupItem,
+    item: &StoredCopy,
     directory: &Directory,
 ) -> Result<Option<Snapshot>, FullBackupError> {
-    let snapshot = item.snapshot.as_deref().ok_or(FullBackupError::NoSnapshot)?;
+    let snapshot = item.snapshot.as_str();
     if item.is_archive {
         return Box::pin(restore_archive(leader, repository, (snapshot, &item.path), directory))
             .await;
