@@ -46,10 +46,18 @@ impl DiskIdentity {
         let file = data_dir.join(FILE);
         let stamp = match read(&file).filter(|earlier| earlier.cluster == cluster) {
             Some(Stored { stamp, is_reported: false, .. }) => stamp,
-            Some(Stored { stamp, .. }) => {
-                DiskStamp { starts: stamp.starts + 1, nonce: rand::random(), ..stamp }
-            }
-            None => DiskStamp { id: hex::encode(rand::random::<[u8; 16]>()), starts: 0, nonce: 0 },
+            Some(Stored { stamp, .. }) => DiskStamp {
+                starts: stamp.starts + 1,
+                nonce: rand::random(),
+                parent: stamp.nonce,
+                ..stamp
+            },
+            None => DiskStamp {
+                id: hex::encode(rand::random::<[u8; 16]>()),
+                starts: 0,
+                nonce: 0,
+                parent: 0,
+            },
         };
         let stored = Stored { cluster: cluster.into(), stamp, is_reported: false };
         write(&file, &stored)?;
@@ -125,6 +133,8 @@ mod tests {
             let started = DiskIdentity::start(image.path(), "home").unwrap();
             assert!(started.stamp().is_older_image_of(&latest));
         }
+        let fork = reported_start(image.path());
+        assert!(!reported_start(disk.path()).continues(&fork));
     }
 
     #[test]

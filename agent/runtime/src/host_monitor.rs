@@ -65,10 +65,8 @@ impl HostMonitor {
         let alert = |(id, size_bytes): (bramble_core::model::VolumeId, u64)| {
             let name = id.original_name().unwrap_or(id.as_str());
             let size = bramble_core::units::format_size(size_bytes);
-            let detail = format!(
-                "volume {name} has outgrown its size of {size}. Delete files, or raise the size"
-            );
-            HostAlert { kind: HostAlertKind::VolumeFailed, detail, command: String::new() }
+            let detail = format!("volume {name} has outgrown its size of {size}");
+            HostAlert { kind: HostAlertKind::VolumeOutgrown, detail, command: String::new() }
         };
         let mut pause = INTERVAL;
         loop {

@@ -91,8 +91,43 @@ fn a_host_path_is_forecast_backed_up_and_awaited_like_a_volume() {
     eventually("the loss", || {
         (master.get(&format!("/v1/bramble/agents/{old}"))["reachable"] == false).then_some(())
     });
+    master.api("DELETE", "/v2/apps/shop/db/tasks?wipe=true&force=true", None).expect(200);
+    let why = eventually("the reason for the wait", || {
+        Some(master.succeeds(&["why", "shop/db"])).filter(|why| why.contains("which has its data"))
+    });
+    assert!(why.contains("node replace") && !why.contains("remove the constraint"), "{why}");
     let plan = master.fails(&["node", "replace", &old, &new]);
     assert!(plan.contains("/data returns to its backup"), "{plan}");
     master.succeeds(&["node", "replace", &old, &new, "--yes"]);
     assert_eq!(master.shell("shop/db", "cat /d/row"), "saved\n");
+}
+
+#[e2e(seconds = 20)]
+fn a_restore_that_does_not_fit_changes_nothing() {
+    let disk = tempfile::tempdir_in("/var/tmp").unwrap();
+    let hosts = hosts(1, 0).into_iter().map(|host| host.arg("--allow-host-volumes"));
+    let cluster = Cluster::form_with_hosts(hosts.collect(), 1);
+    let node = cluster.lab.node(0);
+    let mut mount = node.inside("mount");
+    mount.args(["-t", "tmpfs", "-o", "size=4m", "disk", text(disk.path())]);
+    succeed(mount);
+    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    let file = format!(
+        "services: {{db: {{image: app, stop_signal: KILL, volumes: ['{}/data:/d']}}}}",
+        disk.path().display()
+    );
+    let file = project(node, &[("compose.yaml", &file)]).join("compose.yaml");
+    node.succeeds(&["compose", "-f", text(&file), "up", "-d", "--wait"]);
+    node.shell("shop/db", "head -c 3000000 /dev/urandom > /d/rows");
+    let saved = node.root().join("saved");
+    node.succeeds(&["backup", "create", "--all", text(&saved), "--unencrypted", "--live"]);
+
+    let task = node.tasks("shop/db")[0]["id"].clone();
+    let restore = ["restore", "--project", "shop", "--yes", text(&saved)];
+    let refusal = node.fails(&restore);
+    assert!(refusal.contains("Free some space"), "{refusal}");
+    assert_eq!(node.running("shop/db", 1)[0]["id"], task);
+    node.shell("shop/db", "rm /d/rows");
+    node.succeeds(&restore);
+    assert_eq!(node.shell("shop/db", "wc -c < /d/rows"), "3000000\n");
 }

@@ -70,6 +70,8 @@ faults! {
         Advice("delete other programs' files"), Sh("rm run/filler"), ADOPTED, App("web", ""), RUNS];
     missing_volume: [WITH_VOLUME, RUNS, Sh("bramble stop web --wait"), Stopped("mv data/volumes away"),
         Sh("bramble start web"), Alert("is missing"), Advice("mount the disk"), Sh("mv -T away data/volumes"), RUNS];
+    outgrown_volume: [WITH_VOLUME, RUNS, Sh("bramble exec web dd if=/dev/zero of=data/big bs=1M count=6"),
+        Alert("has outgrown its size"), Advice("delete files"), Sh("bramble exec web rm data/big")];
     damaged_ledger: [App("web", ""), RUNS, Stopped(": > data/agent/ledger/db"), RUNS, Until("! bramble doctor | grep ledger")];
     damaged_journal: [Until("test -s data/master/journal/cluster/00000000"),
         Stopped("head -c 999 /dev/urandom >> data/master/journal/cluster/00000000"),
@@ -105,6 +107,10 @@ faults! {
         Alert("drops forwarded packets"), Sh("bramble doctor | sed -n 's/.*run on that node: //p' | sed 's/sudo //g' | sh -e")];
     occupied_service_port: [Serve(Some(200)), App("web", r#""portDefinitions": [{"port": 9099}]"#), Alert("service port 9099"),
         Advice("choose another service port"), App("web", r#""portDefinitions": [{"port": 9098}]"#)];
+    port_on_an_absent_address: [IMAGE,
+        Sh("echo 'services: {dns: {image: app, init: true, ports: [\"192.0.2.53:53:53/udp\"]}}' > compose.yaml
+            ip address add 192.0.2.53/32 dev eth0; bramble compose -p shop up -d; ip address del 192.0.2.53/32 dev eth0"),
+        Alert("no reachable node has that address"), Advice("give a node that address"), Sh("ip address add 192.0.2.53/32 dev eth0")];
     duplicate_route: [App("a", r#""labels": {"HAPROXY_0_VHOST": "a.test"}"#), App("b", r#""labels": {"HAPROXY_0_VHOST": "a.test"}"#),
         Alert("has the same route"), Advice("change the host"), App("b", r#""labels": {"HAPROXY_0_VHOST": "b.test"}"#)];
     missing_certificate: [App("web", r#""labels": {"HAPROXY_0_VHOST": "a.test", "BRAMBLE_CERTIFICATE": "shop"}"#),
@@ -120,7 +126,7 @@ faults! {
         Sh("mv -T away disk"), Remedy("bramble backup run")];
     damaged_repository: [RESTIC, SCHEDULE,
         Sh("printf damage | dd of=$(ls -S disk/data/*/* | head -1) seek=1 conv=notrunc; ! bramble backup run"),
-        Alert("repository is damaged"), Advice("restic check --read-data"),
+        Alert("repository is damaged"), Sh("bramble backup ls | grep damaged"), Advice("restic check --read-data"),
         Sh("export RESTIC_PASSWORD=thorny RESTIC_REPOSITORY=disk RESTIC_CACHE_DIR=cache
             ./restic check --read-data 2>&1 | grep '^restic repair' | PATH=$PWD /bin/sh -e"),
         Remedy("bramble backup run"), Remedy("bramble backup verify")];

@@ -71,6 +71,8 @@ pub struct Client {
     /// Whether the client may still change apps. Cleared when fault injection ends.
     pub changes_apps: bool,
     pub is_paused: bool,
+    /// Whether its apps fill the agents' memory instead of their CPUs.
+    pub is_memory_bound: bool,
     /// The log index of the latest write that was acknowledged.
     pub last_index: u64,
     /// When the last acknowledgement came.
@@ -106,6 +108,7 @@ impl Client {
             apps: BTreeMap::new(),
             changes_apps: true,
             is_paused: false,
+            is_memory_bound: false,
             last_index: 0,
             acknowledged_at: Duration::ZERO,
             timeout: REQUEST_TIMEOUT,
@@ -240,7 +243,10 @@ impl Client {
         if exists && kind.changes() && self.rng.random_ratio(1, 4) {
             return (id.clone(), AppChange::Remove(id), None);
         }
-        let app = kind.app(id.clone(), &mut self.rng);
+        let mut app = kind.app(id.clone(), &mut self.rng);
+        if self.is_memory_bound {
+            app.resources = crate::world::as_memory(app.resources);
+        }
         let desired = Some((app.instances, app.cmd.clone()));
         let change = if exists { AppChange::Update(app) } else { AppChange::Create(app) };
         (id, change, desired)

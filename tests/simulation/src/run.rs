@@ -113,6 +113,8 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
     };
     let world = World::new(net, scratch.path(), fork_rng(), fork_rng(), planted, workload);
     let mut run = Run { world, invariants: invariants::all(), ticks: 0 };
+    // The tasks of frameworks use memory too.
+    run.world.client.is_memory_bound = !has_frameworks;
     run.until(BOOTSTRAP_TIMEOUT, "the cluster forms", World::is_formed)?;
     match (scenario, run.world.storage.clone()) {
         (Scenario::Reversion, Some(storage)) => {

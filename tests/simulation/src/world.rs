@@ -45,8 +45,13 @@ pub const TICK: Duration = Duration::from_millis(5);
 /// other kinds use at most 1,600, so `Racked` always gets its 200. At most one agent fills up
 /// before `Spread` has found two.
 const CPUS_MILLI: u64 = 900;
-/// Only the tasks of frameworks use memory.
 const MEMORY_BYTES: u64 = 256 << 20;
+
+/// Returns the same share of an agent's memory as `resources` has of its CPUs.
+pub fn as_memory(resources: Resources) -> Resources {
+    let mem_bytes = resources.cpus_milli * MEMORY_BYTES / CPUS_MILLI;
+    Resources { mem_bytes, ..Resources::default() }
+}
 
 /// What the cluster runs.
 #[derive(Clone, Copy, PartialEq)]

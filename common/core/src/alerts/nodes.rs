@@ -154,7 +154,9 @@ fn port_conflict(node: &AlertSubject, port: u16, rivals: Option<(&AppId, &AppId)
 pub fn host_alert(node: &AlertSubject, problem: &HostAlert) -> Alert {
     use HostAlertKind as Host;
     let kind = match problem.kind {
-        Host::VolumeMissing | Host::VolumeFailed | Host::LedgerLost => Kind::Storage,
+        Host::VolumeMissing | Host::VolumeFailed | Host::VolumeOutgrown | Host::LedgerLost => {
+            Kind::Storage
+        }
         Host::MemoryUnprotected | Host::MemoryPressure => Kind::Memory,
         Host::InodesLow | Host::RunDirectoryFull => Kind::DiskFull,
         Host::SlowDisk => Kind::SlowDisk,

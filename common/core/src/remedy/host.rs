@@ -56,6 +56,8 @@ impl HostAlert {
             Kind::VolumeFailed => {
                 Remedy::run("find the volume, and inspect it", Operation::ListVolumes)
             }
+            Kind::VolumeOutgrown => Remedy::outside("delete files in it, or raise its size")
+                .and_run("to see its usage", Operation::ListVolumes),
             Kind::LedgerLost => {
                 Remedy::outside("it recovers when it reaches a leader; check its disk")
             }

@@ -273,7 +273,8 @@ pub(super) fn ports(app: &App, networks: &[String]) -> Vec<ServicePort> {
 
 /// Returns the host addresses to which an app's published ports are limited.
 pub(crate) fn bound_addresses(app: &App) -> impl Iterator<Item = Ipv4Addr> {
-    ports(app, &[]).into_iter().flat_map(|port| port.addresses)
+    let ports = declared_ports(app).into_iter().enumerate();
+    ports.flat_map(|(at, port)| app.policy().for_port(at, port.labels).bind_addresses())
 }
 
 /// Returns for each host port of an app whether labels restrict its clients.

@@ -16,7 +16,7 @@ fn track(cluster: &mut TestCluster) {
 }
 
 fn start_disk(cluster: &mut TestCluster, agent: &str, disk: &str, starts: u64) {
-    let stamp = DiskStamp { id: disk.into(), starts, nonce: 0 };
+    let stamp = DiskStamp { id: disk.into(), starts, nonce: 0, parent: 0 };
     cluster.must(Command::RecordDisk { agent_id: AgentId::new(agent), stamp });
 }
 
@@ -119,6 +119,17 @@ fn a_rejoin_replaces_the_old_entry_and_keeps_the_join_token() {
     cluster.clock += 400_000;
     cluster.finish();
     assert_eq!(cluster.instances("/db")[0].task.as_ref().unwrap().agent_id.as_str(), "new");
+}
+
+#[test]
+fn an_older_image_that_is_still_listed_is_not_the_predecessor() {
+    let (mut cluster, name) = with_host_path(without_volumes());
+    cluster.must(Command::AdmitNode { node: Node { name: name.clone(), ..node("0") } });
+    let agent = Agent { name: name.clone(), ..agent("0", 1000, 1024) };
+    cluster.must(Command::RegisterAgent { agent });
+    start_disk(&mut cluster, "0", "disk", 2);
+    join(&mut cluster, &name, "disk", 6);
+    assert_eq!(eligible(&cluster), ["new"]);
 }
 
 #[test]

@@ -57,8 +57,12 @@ fn describe_items(world: &World) -> String {
     let records = world.leader().map(|leader| {
         leader.store.read(|state| {
             let volumes = Vec::from_iter(state.volumes.values().map(|it| (it.state, &it.node)));
-            let paths = Vec::from_iter(state.path_records().map(|(at, it)| (at, it.state, &it.holder)));
-            format!("volumes: {volumes:?}\npaths: {paths:?}\ndisks: {:?}", state.disks)
+            let paths =
+                Vec::from_iter(state.path_records().map(|(at, it)| (at, it.state, &it.holder)));
+            let instances = Vec::from_iter(state.instances.values().map(|it| {
+                (&it.app_id, it.goal, it.task.as_ref().map(|task| (task.state, &task.agent_id)))
+            }));
+            format!("volumes: {volumes:?}\npaths: {paths:?}\ninstances: {instances:?}")
         })
     });
     format!("running: {running:?}\n{}", records.unwrap_or_default())
@@ -104,7 +108,9 @@ impl Run {
                 self.world.inject(Fault::Restart(leader));
             }
             let old = self.world.agents[node - MASTERS].record.id.clone();
-            match (rng.random_range(0..7), idle) {
+            let kind = rng.random_range(0..7);
+            self.world.net.note(&[8], || format!("disk change {kind} on {node}"));
+            match (kind, idle) {
                 (0, _) => self.rejoin(node, Some(&own))?,
                 (1, _) => {
                     self.remove(&old)?;

@@ -13,12 +13,21 @@ pub struct DiskStamp {
     pub starts: u64,
     /// Random for each start. It tells apart two images of a disk that have counted equally far.
     pub nonce: u64,
+    /// The nonce of the start before this one.
+    pub parent: u64,
 }
 
 impl DiskStamp {
     /// Whether this is the disk that had the stamp `earlier`, with everything that it had then.
     pub fn continues(&self, earlier: &Self) -> bool {
-        self.id == earlier.id && (self.starts > earlier.starts || self == earlier)
+        self.id == earlier.id
+            && match self.starts.checked_sub(earlier.starts) {
+                None => false,
+                Some(0) => self == earlier,
+                Some(1) => self.parent == earlier.nonce,
+                // The cluster has missed starts, as after a restore.
+                Some(_) => true,
+            }
     }
 
     pub fn is_older_image_of(&self, other: &Self) -> bool {
@@ -61,9 +70,11 @@ impl State {
         new != old && disks.is_some_and(|(new, old)| new.first.is_older_image_of(&old.latest))
     }
 
-    /// Returns the present or removed agent with this name whose disk `new` has.
+    /// Returns the present or removed agent with this name whose disk `new` has. An agent that once joined with an
+    /// older image of that disk has counted fewer starts.
     pub fn predecessor_named(&self, new: &AgentId, name: &str) -> Option<&AgentId> {
-        let mut named = self.disks.iter().filter(|(_, disk)| disk.name == name).map(|(id, _)| id);
-        named.find(|old| self.has_disk_of(new, old))
+        let earlier =
+            self.disks.iter().filter(|(old, disk)| disk.name == name && self.has_disk_of(new, old));
+        earlier.max_by_key(|(_, disk)| disk.latest.starts).map(|(old, _)| old)
     }
 }

@@ -79,6 +79,8 @@ pub enum HostAlertKind {
     InodesLow,
     /// The file system of the run directory, which is the detail, has little free space.
     RunDirectoryFull,
+    /// A plain volume has more data than its size. The detail says which.
+    VolumeOutgrown,
     /// A kind introduced by a newer version.
     #[serde(other)]
     Unknown,
@@ -187,7 +189,7 @@ impl HostAlert {
             }
             HostAlertKind::InodesLow => format!("the file system of {detail} is running out of inodes, so tasks may fail to start"),
             HostAlertKind::RunDirectoryFull => format!("the file system of {detail} is nearly full, so tasks may fail to start"),
-            HostAlertKind::VolumeFailed | HostAlertKind::Unknown => detail.clone(),
+            HostAlertKind::VolumeFailed | HostAlertKind::VolumeOutgrown | HostAlertKind::Unknown => detail.clone(),
         }
     }
 }
