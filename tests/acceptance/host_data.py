@@ -102,7 +102,7 @@ def rejoin(node: Node, client: workload.Client) -> None:
 
 
 def reachable(client: workload.Client) -> set[str]:
-    return {agent["hostname"] for agent in client.json("node", "resources") or [] if agent["reachable"]}
+    return {agent["name"] for agent in client.json("node", "resources") or [] if agent["reachable"]}
 
 
 def check_data(client: workload.Client) -> None:

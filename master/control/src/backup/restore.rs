@@ -33,8 +33,7 @@ pub struct Restored {
 
 /// Initializes `data_dir` as a node called `name` that is the only master of the cluster in
 /// `backup`. `clock` is this host's time. Unless the restore `is_confirmed`, the backup's agents and credentials wait.
-/// The node's certificate is written last, because the node
-/// cannot start without it.
+/// The node's certificate is written last, because the node cannot start without it.
 ///
 /// # Errors
 /// The backup is incomplete or inconsistent, or the directory already contains a log or cannot be
