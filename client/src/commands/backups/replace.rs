@@ -109,7 +109,10 @@ pub async fn run(client: &Client, global: &GlobalArgs, mut args: ReplaceArgs) ->
     if request.restore {
         let followed = leader_restores::follow(client, replacement).await;
         let followed = followed.inspect_err(|_| {
-            for view in found.lacking.iter().filter(|_| !opens_later) {
+            if opens_later {
+                return;
+            }
+            for view in &found.lacking {
                 note!("bramble: {}", copies::lacks(&on_successor(&view.item, &plan)));
             }
         })?;

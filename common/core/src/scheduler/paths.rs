@@ -10,7 +10,9 @@ impl State {
         if app.host_paths().chain(app.bound_paths()).next().is_none() {
             return conflicts;
         }
-        if let Some((directory, _)) = self.paths_of(app).next().filter(|_| self.is_anchored(app)) {
+        if let Some((directory, _)) = self.paths_of(app).next()
+            && self.is_anchored(app)
+        {
             for agent in self.agents.values() {
                 let has_data = self.paths_of(app).any(|(directory, record)| {
                     directory.node == agent.name || record.holder.as_ref() == Some(&agent.id)

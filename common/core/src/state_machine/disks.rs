@@ -97,7 +97,9 @@ fn take_over(state: &mut State, id: &VolumeId, old: &AgentId, new: &AgentId) -> 
         if is_owner {
             volume.node = Some(new.clone());
             volume.replicas.remove(new);
-        } else if let Some(copy) = copy.filter(|_| volume.node.as_ref() != Some(new)) {
+        } else if let Some(copy) = copy
+            && volume.node.as_ref() != Some(new)
+        {
             let state = if copy.state.is_complete() { ReplicaState::Stale } else { copy.state };
             volume.replicas.entry(new.clone()).or_insert(Replica { state, added, ..copy });
         }

@@ -190,7 +190,9 @@ impl Replacement<'_> {
         if let Some(member) = removed {
             events.extend(member.remove(state, true));
         }
-        if let Some(backups) = state.backups.as_ref().filter(|_| self.restores) {
+        if let Some(backups) = &state.backups
+            && self.restores
+        {
             let source =
                 RestoreSource { repository: backups.settings.repository.clone(), copy: None };
             for item in state.items_lost_with(old) {

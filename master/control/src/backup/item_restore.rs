@@ -172,10 +172,11 @@ impl Leader {
             Some(owner) => owner,
             None => {
                 // Only the node with a local repository can read a directory from it.
-                let needed = repository.node.as_ref().filter(|_| !copy.is_archive);
-                let to = self.store.read(|state| match needed {
-                    Some(node) => state.agent_named(node).map(|agent| agent.id.clone()),
-                    None => best_destination(state, &id).cloned(),
+                let to = self.store.read(|state| match &repository.node {
+                    Some(node) if !copy.is_archive => {
+                        state.agent_named(node).map(|agent| agent.id.clone())
+                    }
+                    _ => best_destination(state, &id).cloned(),
                 });
                 let to = to.ok_or(FullBackupError::NoDestination)?;
                 let kind = OperationKind::Move { to: to.clone() };
