@@ -58,9 +58,19 @@ fn the_commands_follow_the_grammar() {
     }
     for command in root.get_subcommands().filter(|command| command.has_subcommands()) {
         let name = command.get_name();
-        let is_tool =
-            ["compose", "os", "kv", "cluster", "token", "key", "grant", "notification", "registry"]
-                .contains(&name);
+        let is_tool = [
+            "compose",
+            "os",
+            "kv",
+            "cluster",
+            "token",
+            "key",
+            "grant",
+            "notification",
+            "registry",
+            "middleware",
+        ]
+        .contains(&name);
         assert!(is_tool || nouns().any(|noun| noun == name), "add {name} to the nouns");
     }
     walk(&root, &|command| {

@@ -30,7 +30,7 @@ pub const GROUPS: [(&str, &str, &str); 4] = [
     (
         "Objects",
         "app job node image volume network secret user backup",
-        "pod deployment framework role grant registry certificate kv",
+        "pod deployment framework role grant registry middleware certificate kv",
     ),
     (
         "Cluster",

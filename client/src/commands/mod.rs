@@ -55,6 +55,12 @@ pub enum ClientCommand {
         after_help = "Examples:\n  bramble registry login ghcr.io\n  echo \"$TOKEN\" | bramble registry login -u ann --password-stdin\n  bramble registry trust nas.lan:5000 ca.crt\n  bramble settings registry-mirrors=https://mirror.gcr.io"
     )]
     Registry(access::registry::RegistryCommand),
+    /// Manage the logins and allowlists that HTTP routes share
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  bramble middleware set lan ipallowlist.sourcerange=192.168.0.0/16\n  bramble middleware set sso forwardauth.address=https://auth.example.com/api/verify\n  bramble middleware ls"
+    )]
+    Middleware(access::middleware::MiddlewareCommand),
     /// Manage Mesos frameworks and their tasks
     #[command(
         subcommand,
@@ -294,6 +300,9 @@ async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) 
         }
         ClientCommand::Registry(command) => {
             Box::pin(access::registry::run(client, global, command)).await
+        }
+        ClientCommand::Middleware(command) => {
+            Box::pin(access::middleware::run(client, global, command)).await
         }
         ClientCommand::Grant(command) => access::grant::run(client, global, command).await,
         ClientCommand::Token(args) => cluster::members::token(client, global, args).await,

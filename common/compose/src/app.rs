@@ -313,21 +313,42 @@ impl AppDraft {
         };
         app.insert("networks".into(), networks);
         if self.is_host_network() {
-            // List each port number once, with all of its protocols.
-            let mut ports: BTreeMap<u16, BTreeSet<&str>> = BTreeMap::new();
-            for mapping in &self.port_mappings {
-                ports.entry(mapping.container_port).or_default().insert(mapping.protocol);
-            }
-            let port = |(port, protocols): (u16, BTreeSet<&str>)| {
-                let protocols: Vec<&str> = protocols.into_iter().rev().collect();
-                json!({ "port": port, "protocol": protocols.join(",") })
-            };
-            let ports: Vec<Value> = ports.into_iter().map(port).collect();
+            let ports = Vec::from_iter(
+                self.host_ports().into_iter().map(|port| self.definition_json(port)),
+            );
             if !ports.is_empty() {
                 app.insert("requirePorts".into(), true.into());
             }
             app.insert("portDefinitions".into(), ports.into());
         }
+    }
+
+    /// Returns the ports of an app on the host's network. Each has one definition, for all of its mappings.
+    fn host_ports(&self) -> BTreeSet<u16> {
+        self.port_mappings.iter().map(|mapping| mapping.container_port).collect()
+    }
+
+    /// Returns the index by which labels refer to the mapping at `at`.
+    pub(crate) fn port_index(&self, at: usize) -> usize {
+        if self.is_host_network() {
+            self.host_ports().range(..self.port_mappings[at].container_port).count()
+        } else {
+            at
+        }
+    }
+
+    fn definition_json(&self, port: u16) -> Value {
+        let mappings =
+            || self.port_mappings.iter().filter(|mapping| mapping.container_port == port);
+        let protocols = BTreeSet::from_iter(mappings().map(|mapping| mapping.protocol));
+        let protocol = Vec::from_iter(protocols.into_iter().rev()).join(",");
+        let mut json = json!({ "port": port, "protocol": protocol });
+        // Otherwise a route would also open the port on all other nodes.
+        if !mappings().any(|mapping| mapping.published) && !self.labels.contains_key(LABEL_SERVICE)
+        {
+            json["labels"][LABEL_SERVICE] = "route".into();
+        }
+        json
     }
 
     fn sizes(&self, app: &mut Map<String, Value>) {

@@ -2,6 +2,7 @@
 
 use crate::error::TranslateError;
 use bramble_core::model::LABEL_ENTRY_POINTS;
+use bramble_core::services::traefik_list as list;
 use std::collections::BTreeMap;
 
 /// How a router is served, from the most to the least restricted.
@@ -66,8 +67,4 @@ impl<'a> EntryPoints<'a> {
         }
         Ok(widest.unwrap_or(Exposure::Http))
     }
-}
-
-pub(crate) fn list(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',').map(str::trim).filter(|item| !item.is_empty())
 }

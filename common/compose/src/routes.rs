@@ -1,26 +1,39 @@
 //! Translates Traefik labels and nginx-proxy variables into marathon-lb labels, which every node
 //! uses to route HTTP requests.
 
+mod backend;
+
 use crate::app::{AppDraft, PortMapping};
 use crate::cluster::{Cluster, DeployedApp};
 use crate::entry_points::{EntryPoints, Exposure};
 use crate::notes::Topic;
 use crate::ports::exposed;
 use crate::traefik::{self, Restrictions, Router};
-use bramble_core::model::LABEL_ENTRY_POINTS;
-use std::collections::BTreeMap;
+use backend::Backend;
+use bramble_core::model::{LABEL_ENTRY_POINTS, LABEL_MIDDLEWARES, Middleware};
+use std::collections::{BTreeMap, BTreeSet};
 
-const PRIVATE_NETWORKS: &str = "127.0.0.0/8 10.0.0.0/8 172.16.0.0/12 192.168.0.0/16";
+const PRIVATE_NETWORKS: [&str; 4] =
+    ["127.0.0.0/8", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"];
 /// Maximum number of Traefik routers per container, each of which is compared with all the others.
 const ROUTERS_MAX: usize = 32;
 
 struct Route {
     hosts: Vec<String>,
     paths: Vec<String>,
-    port: Option<u16>,
+    backend: Backend,
     restrictions: Restrictions,
     exposure: Exposure,
     stripped_prefix: Option<String>,
+}
+
+/// The names that the routers of all services can use.
+struct Context<'a> {
+    /// The middlewares that services define for each other.
+    shared: traefik::Labels,
+    /// The middlewares of the cluster.
+    defined: &'a BTreeSet<String>,
+    services: BTreeSet<String>,
 }
 
 /// Adds marathon-lb labels for the apps' hostnames and their access restrictions.
@@ -29,12 +42,17 @@ pub(crate) fn add_all(drafts: &mut [AppDraft], cluster: &Cluster) {
         cluster.apps.iter().filter(|app| drafts.iter().all(|draft| app["id"] != draft.id()));
     let deployed = others.filter_map(|app| serde_json::from_value(app["labels"].clone()).ok());
     let deployed = deployed.map(|labels: BTreeMap<String, String>| traefik::Labels::of(&labels));
+    let defined = &cluster.projects.middlewares;
     let shared = traefik::Labels::shared(
         deployed.chain(drafts.iter().map(|draft| traefik::Labels::of(&draft.labels))),
+        defined,
     );
+    let services =
+        drafts.iter().flat_map(AppDraft::names).map(|name| name.to_lowercase()).collect();
+    let context = Context { shared, defined, services };
     for draft in drafts {
         draft.image_port = image_port(draft, cluster);
-        draft.add_routes(&shared);
+        draft.add_routes(&context);
     }
 }
 
@@ -46,14 +64,15 @@ fn image_port(draft: &AppDraft, cluster: &Cluster) -> Option<u16> {
         None => {
             let deployed =
                 cluster.app(&draft.id()).filter(|app| DeployedApp(app).image() == draft.image)?;
-            deployed["container"]["portMappings"][0]["containerPort"].as_u64()?.try_into().ok()
+            let mapped = deployed["container"]["portMappings"][0]["containerPort"].as_u64();
+            mapped.or(deployed["portDefinitions"][0]["port"].as_u64())?.try_into().ok()
         }
     }
 }
 
 impl AppDraft {
-    fn add_routes(&mut self, shared: &traefik::Labels) {
-        let traefik = traefik::Labels::of(&self.labels).with(shared);
+    fn add_routes(&mut self, context: &Context<'_>) {
+        let traefik = traefik::Labels::of(&self.labels).with(&context.shared);
         if let Some(label) = traefik.stream_router() {
             let name = &self.name;
             self.notes.add(format!("{name}: {label} is ignored: publish the port instead"));
@@ -71,18 +90,35 @@ impl AppDraft {
         let routes = if routers.is_empty() {
             Vec::from_iter(self.nginx_route())
         } else {
-            self.traefik_routes(&traefik, &routers)
+            self.traefik_routes(&traefik, &routers, context)
         };
+        let mut mapped = Vec::new();
         for route in routes {
-            if self.is_host_network() {
-                self.note_unpublished(&route.hosts, "the app uses the host's network")
-            } else {
-                self.add_route(route)
+            let port = route.backend.port.unwrap_or_else(|| self.default_route_port());
+            let is_taken =
+                |(at, _): &(usize, Route)| self.port_mappings[*at].container_port == port;
+            if self.is_host_network() && mapped.iter().any(is_taken) {
+                self.note_unpublished(
+                    &route.hosts,
+                    "on the host's network, a port has only one route",
+                );
+                continue;
             }
+            // Each route gets its own mapping, because its restrictions would close a published port.
+            mapped.push((self.port_mappings.len(), route));
+            self.port_mappings.push(PortMapping::unpublished(port, "tcp"));
+        }
+        for (at, route) in mapped {
+            self.add_route(self.port_index(at), route);
         }
     }
 
-    fn traefik_routes(&mut self, labels: &traefik::Labels, routers: &[Router<'_>]) -> Vec<Route> {
+    fn traefik_routes(
+        &mut self,
+        labels: &traefik::Labels,
+        routers: &[Router<'_>],
+        context: &Context<'_>,
+    ) -> Vec<Route> {
         let mut routes: Vec<Route> = Vec::new();
         if routers.len() > ROUTERS_MAX {
             let name = &self.name;
@@ -100,18 +136,26 @@ impl AppDraft {
                 ));
                 continue;
             }
-            let own_port = labels.port(router).and_then(port_number);
+            let backend = match self.backend(labels, router, &context.services) {
+                Ok(backend) => backend,
+                Err(reason) => {
+                    self.note_unpublished(hosts, &reason);
+                    continue;
+                }
+            };
             let is_repeated = |route: &&mut Route| (&route.hosts, &route.paths) == (hosts, paths);
             if let Some(route) =
                 routes.iter_mut().find(is_repeated).filter(|_| router.is_supported())
             {
-                if route.port.zip(own_port).is_some_and(|(port, own)| port != own) {
+                if route.backend.port.zip(backend.port).is_some_and(|(port, own)| port != own) {
                     self.notes.add(format!(
                         "{}: the router {name} is ignored: another one has the same rule",
                         self.name
                     ));
                 }
-                route.port = route.port.or(own_port);
+                if route.backend.port.is_none() && backend.port.is_some() {
+                    route.backend = backend;
+                }
                 route.exposure = route.exposure.max(router.exposure);
                 continue;
             }
@@ -120,9 +164,9 @@ impl AppDraft {
                 routers.iter().any(|other| other.name == name && !other.overlaps(router))
             };
             let included = |name: &str| !is_separate(name);
-            match labels.restrictions(router, &included) {
+            match labels.restrictions(router, &included, context.defined) {
                 Ok(restrictions) => {
-                    let own = labels.restrictions(router, &|other| other == *name);
+                    let own = labels.restrictions(router, &|other| other == *name, context.defined);
                     if own.is_ok_and(|own| own != restrictions) {
                         self.notes.add(format!(
                             "{}: the route for the router {name} also gets the access \
@@ -134,7 +178,7 @@ impl AppDraft {
                     routes.push(Route {
                         hosts,
                         paths,
-                        port: own_port,
+                        backend,
                         restrictions,
                         exposure: router.exposure,
                         stripped_prefix: self.stripped_prefix(labels, router),
@@ -150,12 +194,17 @@ impl AppDraft {
     fn nginx_route(&self) -> Option<Route> {
         let hosts = self.variable_text("VIRTUAL_HOST")?.split(',').map(str::to_string).collect();
         let internal = self.variable_text("NETWORK_ACCESS") == Some("internal");
-        let networks = internal.then(|| PRIVATE_NETWORKS.into());
-        let restrictions = Restrictions { networks, ..<_>::default() };
+        let source_ranges =
+            if internal { PRIVATE_NETWORKS.map(String::from).into() } else { Vec::new() };
+        let restrictions =
+            Restrictions { own: Middleware { source_ranges, ..<_>::default() }, ..<_>::default() };
         Some(Route {
             hosts,
             paths: Vec::new(),
-            port: None,
+            backend: Backend {
+                is_tls: self.variable_text("VIRTUAL_PROTO") == Some("https"),
+                ..<_>::default()
+            },
             restrictions,
             exposure: Exposure::Http,
             stripped_prefix: None,
@@ -166,11 +215,10 @@ impl AppDraft {
     fn stripped_prefix(&mut self, labels: &traefik::Labels, router: &Router<'_>) -> Option<String> {
         let mut prefix = None;
         for (setting, value) in labels.middleware_settings(router) {
-            let kind = setting.split('.').next().unwrap_or_default();
             if setting == "stripprefix.prefixes" && !value.contains(',') && prefix.is_none() {
                 prefix = Some(value.into());
-            } else if traefik::NON_RESTRICTING_MIDDLEWARES.contains(&kind)
-                && kind != "redirectscheme"
+            } else if Middleware::is_non_restricting(setting)
+                && !setting.starts_with("redirectscheme")
             {
                 self.notes.ignore(
                     format!("{setting} of the router {}", router.name),
@@ -191,13 +239,16 @@ impl AppDraft {
 
     fn add_route(
         &mut self,
-        Route { hosts, paths, port, restrictions, exposure, stripped_prefix }: Route,
+        at: usize,
+        Route { hosts, paths, backend, restrictions, exposure, stripped_prefix }: Route,
     ) {
-        let port = port.unwrap_or_else(|| self.default_route_port());
-        // Each route gets its own mapping, because its restrictions would close a published port.
-        let at = self.port_mappings.len();
-        self.port_mappings.push(PortMapping::unpublished(port, "tcp"));
         let hosts = hosts.join(",");
+        if self.is_host_network() && restrictions != Restrictions::default() {
+            self.notes.add(format!(
+                "{}: the middlewares of {hosts} do not apply to clients of its port, because it uses the host's network",
+                self.name
+            ));
+        }
         self.notes.list(Topic::Routed, format!("{hosts} ({})", self.name));
         self.labels.insert(format!("HAPROXY_{at}_VHOST"), hosts);
         if exposure == Exposure::HttpsOnly {
@@ -205,17 +256,17 @@ impl AppDraft {
                 .entry(format!("HAPROXY_{at}_REDIRECT_TO_HTTPS"))
                 .or_insert_with(|| "true".into());
         }
-        let Restrictions { auth, networks, forward_auth, identity_headers } = restrictions;
-        let path = (!paths.is_empty()).then(|| paths.join(" "));
-        for (name, value) in [
-            ("PATH", path),
+        let shared = Vec::from_iter(restrictions.shared);
+        let optional = [
+            ("PATH", (!paths.is_empty()).then(|| paths.join(" "))),
             ("HTTP_BACKEND_PROXYPASS_PATH", stripped_prefix),
-            ("AUTH", auth),
-            ("BACKEND_NETWORK_ALLOWED_ACL", networks),
-            ("FORWARD_AUTH", forward_auth),
-            ("FORWARD_AUTH_HEADERS", identity_headers),
-        ] {
-            self.labels.extend(value.map(|value| (format!("HAPROXY_{at}_{name}"), value)));
+            (LABEL_MIDDLEWARES, (!shared.is_empty()).then(|| shared.join(","))),
+            ("BACKEND_SCHEME", backend.is_tls.then(|| "https".into())),
+            ("BACKEND_URL", backend.external_url),
+        ];
+        let given = optional.into_iter().filter_map(|(name, value)| Some((name, value?)));
+        for (name, value) in given.chain(restrictions.own.route_labels()) {
+            self.labels.insert(format!("HAPROXY_{at}_{name}"), value);
         }
     }
 

@@ -7,6 +7,7 @@ mod golden;
 mod loading;
 mod networks;
 mod planner;
+mod routes;
 mod run;
 mod storage;
 mod support;

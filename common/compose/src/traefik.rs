@@ -1,41 +1,26 @@
 //! Translates access control in Traefik labels. A route is published only if all of its
 //! restrictions can be enforced.
 
-use crate::entry_points::{EntryPoints, Exposure, list};
+use crate::entry_points::{EntryPoints, Exposure};
 use crate::error::TranslateError;
-use bramble_core::services::{Cidr, ForwardAuth};
+use bramble_core::model::Middleware;
+use bramble_core::services::{MiddlewareError, middleware_name, traefik_list as list};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The prefix of the labels of HTTP routers.
 const ROUTERS: &str = "traefik.http.routers.";
-/// Middlewares that modify requests or responses but do not restrict access.
-pub(super) const NON_RESTRICTING_MIDDLEWARES: [&str; 14] = [
-    "addprefix",
-    "buffering",
-    "circuitbreaker",
-    "compress",
-    "contenttype",
-    "errors",
-    "headers",
-    "inflightreq",
-    "ratelimit",
-    "redirectregex",
-    "redirectscheme",
-    "retry",
-    "stripprefix",
-    "stripprefixregex",
-];
+const MIDDLEWARES: &str = "traefik.http.middlewares.";
+const SERVICES: &str = "traefik.http.services.";
 /// Matchers whose omission would let a route accept more requests than its rule does.
 const RESTRICTING_MATCHERS: [&str; 8] =
     ["!", "ClientIP(", "Header", "Method(", "Path(", "PathRegexp(", "Query", "HostRegexp("];
 
-/// The restrictions of a route, as values of marathon-lb's labels.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Restrictions {
-    pub auth: Option<String>,
-    pub networks: Option<String>,
-    pub forward_auth: Option<String>,
-    pub identity_headers: Option<String>,
+    /// The combination of the middlewares that labels define.
+    pub own: Middleware,
+    /// The names of the cluster's middlewares.
+    pub shared: BTreeSet<String>,
 }
 
 /// An HTTP router, with the arguments of its `Host` and `PathPrefix` matchers.
@@ -79,9 +64,11 @@ impl Labels {
     }
 
     /// Returns the `forwardauth` middlewares, which a server usually defines for other services. One that has
-    /// several definitions is left out, as in Traefik.
-    pub fn shared(all: impl Iterator<Item = Labels>) -> Labels {
-        let (mut shared, mut ambiguous) = (BTreeMap::new(), BTreeSet::new());
+    /// several definitions is left out, as in Traefik, and no app can override one that the cluster has `defined`.
+    pub fn shared(all: impl Iterator<Item = Labels>, defined: &BTreeSet<String>) -> Labels {
+        let mut shared = BTreeMap::new();
+        let mut ambiguous =
+            BTreeSet::from_iter(defined.iter().map(|name| format!("{MIDDLEWARES}{name}.")));
         for (key, value) in all.flat_map(|labels| labels.0) {
             let Some((middleware, _)) = key.split_once(".forwardauth.") else { continue };
             let prefix = format!("{middleware}.");
@@ -129,17 +116,7 @@ impl Labels {
 
     /// Returns the settings of a router's middlewares, including those of chains.
     pub fn middleware_settings(&self, router: &Router<'_>) -> Vec<(&str, &str)> {
-        let settings = |name: &str| {
-            let prefix = format!(
-                "traefik.http.middlewares.{}.",
-                name.trim_end_matches("@docker").to_lowercase()
-            );
-            Vec::from_iter(
-                self.0
-                    .iter()
-                    .filter_map(|(key, value)| Some((key.strip_prefix(&prefix)?, value.as_str()))),
-            )
-        };
+        let settings = |name: &str| self.options(name);
         let own = list(self.router_setting(router.name, "middlewares").unwrap_or_default())
             .flat_map(settings);
         own.flat_map(|setting| match setting {
@@ -147,6 +124,14 @@ impl Labels {
             other => vec![other],
         })
         .collect()
+    }
+
+    /// Returns the options of a middleware that these labels define.
+    fn options(&self, middleware: &str) -> Vec<(&str, &str)> {
+        let name = middleware.to_lowercase();
+        let prefix = format!("{MIDDLEWARES}{}.", name.trim_end_matches("@docker"));
+        let all = self.0.iter();
+        all.filter_map(|(key, value)| Some((key.strip_prefix(&prefix)?, value.as_str()))).collect()
     }
 
     fn is_disabled(&self) -> bool {
@@ -163,7 +148,7 @@ impl Labels {
         let has_tls_options = || self.0.keys().any(|key| key.starts_with(&tls_options));
         let setting = |middleware: &str, key: &str| {
             let name = middleware.trim_end_matches("@docker").to_lowercase();
-            self.0.get(&format!("traefik.http.middlewares.{name}.{key}")).map_or("", String::as_str)
+            self.0.get(&format!("{MIDDLEWARES}{name}.{key}")).map_or("", String::as_str)
         };
         let redirects = |middleware: &str| {
             setting(middleware, "redirectscheme.scheme").eq_ignore_ascii_case("https")
@@ -187,14 +172,33 @@ impl Labels {
 
     /// Returns the port of the service that a router names.
     pub fn port(&self, router: &Router<'_>) -> Option<&str> {
-        let service = self.router_setting(router.name, "service")?.to_lowercase();
-        let service = service.trim_end_matches("@docker");
-        let label = format!("traefik.http.services.{service}.loadbalancer.server.port");
-        self.0.get(&label).map(String::as_str)
+        self.router_setting(router.name, "service")?;
+        self.load_balancer(router, "server.port")
+    }
+
+    /// Returns a setting of the service that a router names, or else of the first service.
+    pub fn load_balancer(&self, router: &Router<'_>, key: &str) -> Option<&str> {
+        let suffix = format!(".loadbalancer.{key}");
+        let value = match self.router_setting(router.name, "service").map(str::to_lowercase) {
+            Some(name) => {
+                self.0.get(&format!("{SERVICES}{}{suffix}", name.trim_end_matches("@docker")))
+            }
+            None => {
+                let is_setting =
+                    |label: &str| label.starts_with(SERVICES) && label.ends_with(&suffix);
+                self.0.iter().find_map(|(label, value)| is_setting(label).then_some(value))
+            }
+        };
+        value.map(String::as_str)
+    }
+
+    /// Returns the router's service if one of Traefik's own files defines it.
+    pub fn file_service(&self, router: &Router<'_>) -> Option<&str> {
+        self.router_setting(router.name, "service").filter(|name| name.ends_with("@file"))
     }
 
     /// Returns the combined restrictions of the routers that are `included`, for the route that
-    /// replaces `router`.
+    /// replaces `router`. `defined` has the names of the cluster's middlewares.
     ///
     /// # Errors
     /// The route must not be published. The message gives the reason and the label.
@@ -202,6 +206,7 @@ impl Labels {
         &self,
         router: &Router<'_>,
         included: &dyn Fn(&str) -> bool,
+        defined: &BTreeSet<String>,
     ) -> Result<Restrictions, String> {
         if self.is_disabled() {
             return Err("traefik.enable is false".into());
@@ -221,8 +226,13 @@ impl Labels {
         let mut restrictions = Restrictions::default();
         for (label, names) in labels(".middlewares") {
             for name in list(names) {
-                let added = self.add(&name.to_lowercase(), &mut restrictions, 0);
-                added.map_err(|problem| format!("{label} uses '{name}', which {problem}"))?;
+                self.add(name, &mut restrictions, defined, false).map_err(|problem| {
+                    let remedy = match problem {
+                        MiddlewareError::Undefined => ". Define it with `bramble middleware set`",
+                        _ => "",
+                    };
+                    format!("{label} uses '{name}', which {problem}{remedy}")
+                })?;
             }
         }
         Ok(restrictions)
@@ -237,48 +247,20 @@ impl Labels {
         &self,
         name: &str,
         restrictions: &mut Restrictions,
-        depth: u8,
-    ) -> Result<(), &'static str> {
-        let prefix = format!("traefik.http.middlewares.{}.", name.trim_end_matches("@docker"));
-        let settings =
-            self.0.iter().filter_map(|(key, value)| Some((key.strip_prefix(&prefix)?, value)));
-        let mut settings = settings.peekable();
-        if settings.peek().is_none() {
-            return Err("is defined outside this service and may restrict access");
+        defined: &BTreeSet<String>,
+        is_in_chain: bool,
+    ) -> Result<(), MiddlewareError> {
+        let mut options = self.options(name);
+        if options.is_empty() {
+            let shared = defined.get(&middleware_name(name)).ok_or(MiddlewareError::Undefined)?;
+            restrictions.shared.insert(shared.clone());
         }
-        let has_address = self.0.contains_key(&format!("{prefix}forwardauth.address"));
-        for (setting, value) in settings {
-            match setting {
-                "basicauth.users" => set(&mut restrictions.auth, basic_auth(value)?)?,
-                "basicauth.realm" | "basicauth.removeheader"
-                    if self.0.contains_key(&format!("{prefix}basicauth.users")) => {}
-                "ipallowlist.sourcerange" | "ipwhitelist.sourcerange" => {
-                    let networks: Vec<&str> = list(value).collect();
-                    if networks.is_empty() || networks.iter().any(|net| Cidr::parse(net).is_none())
-                    {
-                        return Err("has an invalid source range");
-                    }
-                    set(&mut restrictions.networks, networks.join(" "))?;
-                }
-                "forwardauth.address" => {
-                    ForwardAuth::parse(value).map_err(|_| "has an invalid address")?;
-                    set(&mut restrictions.forward_auth, value.clone())?;
-                }
-                "forwardauth.authresponseheaders" if has_address => {
-                    set(&mut restrictions.identity_headers, value.clone())?
-                }
-                "forwardauth.trustforwardheader" | "forwardauth.maxresponsebodysize"
-                    if has_address => {}
-                "chain.middlewares" if depth == 0 => {
-                    list(value)
-                        .try_for_each(|name| self.add(&name.to_lowercase(), restrictions, 1))?;
-                }
-                _ if NON_RESTRICTING_MIDDLEWARES
-                    .contains(&setting.split('.').next().unwrap_or_default()) => {}
-                _ => return Err("bramble cannot enforce"),
-            }
+        let is_chain =
+            |(option, _): &mut (&str, &str)| *option == "chain.middlewares" && !is_in_chain;
+        for member in options.extract_if(.., is_chain).flat_map(|(_, names)| list(names)) {
+            self.add(member, restrictions, defined, true)?;
         }
-        Ok(())
+        restrictions.own.merge(Middleware::restricting(&options)?)
     }
 }
 
@@ -300,22 +282,4 @@ fn arguments(rule: &str, function: &str) -> Vec<String> {
 
 fn is_true(value: &str) -> bool {
     ["true", "t", "1"].contains(&value.to_lowercase().as_str())
-}
-
-fn set(slot: &mut Option<String>, value: String) -> Result<(), &'static str> {
-    match slot.replace(value.clone()) {
-        Some(previous) if previous != value => Err("cannot be combined with another of its kind"),
-        _ => Ok(()),
-    }
-}
-
-fn basic_auth(users: &str) -> Result<String, &'static str> {
-    match users.split_once(':') {
-        Some((_, hash))
-            if !users.contains(',') && (hash.starts_with("$5$") || hash.starts_with("$6$")) =>
-        {
-            Ok(format!("traefik:{users}"))
-        }
-        _ => Err("bramble can enforce only with one user and a hash from `openssl passwd -6`"),
-    }
 }

@@ -30,6 +30,8 @@ pub enum Gate {
     RetainedLayers,
     /// Writable host paths are items, and apps wait for every volume that has lost its data.
     KnownData,
+    /// The cluster has middlewares, which routes name.
+    Middlewares,
 }
 
 impl Gate {

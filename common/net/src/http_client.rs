@@ -19,6 +19,7 @@ use rustls::server::ParsedCertificate;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
 };
+use sha2::{Digest, Sha256};
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
@@ -36,6 +37,8 @@ pub enum Trust {
     System,
     /// Certificates issued by a CA in the host's trust store or in this list.
     SystemAnd(Vec<CertificateDer<'static>>),
+    /// Like `System`, and the certificates with these SHA-256 hashes in hexadecimal, whatever their names and dates.
+    SystemOrPinned(Vec<String>),
     /// Any certificate, for servers that the user has marked as insecure.
     Any,
 }
@@ -53,26 +56,36 @@ pub fn http_client(trust: Trust) -> ClientBuilder {
 
 /// Like [`http_client`], with a proxy for a host whose environment names none.
 pub fn http_client_via(trust: Trust, fallback: Option<HttpProxy<'_>>) -> ClientBuilder {
+    let proxies = proxy::proxies(|name| std::env::var(name).ok(), fallback);
+    proxies.into_iter().fold(with_tls(tls_client(trust)).no_proxy(), ClientBuilder::proxy)
+}
+
+/// Returns the TLS configuration of a client.
+pub fn tls_client(trust: Trust) -> ClientConfig {
     let provider = tls_provider();
+    let system = |extra| TrustStore::new(&provider, system_roots, extra);
     let verifier: Arc<dyn ServerCertVerifier> = match trust {
-        Trust::System => Arc::new(TrustStore::new(&provider, system_roots, Vec::new())),
-        Trust::SystemAnd(extra) => Arc::new(TrustStore::new(&provider, system_roots, extra)),
+        Trust::System => Arc::new(system(Vec::new())),
+        Trust::SystemAnd(extra) => Arc::new(system(extra)),
+        Trust::SystemOrPinned(pinned) => Arc::new(TrustStore { pinned, ..system(Vec::new()) }),
         Trust::Any => Arc::new(AnyCertificate(provider.clone())),
     };
-    let proxies = proxy::proxies(|name| std::env::var(name).ok(), fallback);
-    proxies.into_iter().fold(with_verifier(provider, verifier).no_proxy(), ClientBuilder::proxy)
+    with_verifier(provider, verifier)
 }
 
 fn with_verifier(
     provider: Arc<CryptoProvider>,
     verifier: Arc<dyn ServerCertVerifier>,
-) -> ClientBuilder {
-    let tls = ClientConfig::builder_with_provider(provider)
+) -> ClientConfig {
+    ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("ring is compiled in and supports the default versions")
         .dangerous()
         .with_custom_certificate_verifier(verifier)
-        .with_no_client_auth();
+        .with_no_client_auth()
+}
+
+fn with_tls(tls: ClientConfig) -> ClientBuilder {
     ClientBuilder::new()
         .tls_backend_preconfigured(tls)
         .dns_resolver(Resolver)
@@ -119,6 +132,7 @@ struct TrustStore {
     provider: Arc<CryptoProvider>,
     load: fn() -> Vec<CertificateDer<'static>>,
     extra: Vec<CertificateDer<'static>>,
+    pinned: Vec<String>,
     cached: Mutex<Option<Arc<WebPkiServerVerifier>>>,
 }
 
@@ -128,7 +142,13 @@ impl TrustStore {
         load: fn() -> Vec<CertificateDer<'static>>,
         extra: Vec<CertificateDer<'static>>,
     ) -> Self {
-        Self { provider: provider.clone(), load, extra, cached: Mutex::default() }
+        Self {
+            provider: provider.clone(),
+            load,
+            extra,
+            pinned: Vec::new(),
+            cached: Mutex::default(),
+        }
     }
 
     fn load(&self) -> Result<Arc<WebPkiServerVerifier>, rustls::Error> {
@@ -169,6 +189,9 @@ impl ServerCertVerifier for TrustStore {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
+        if self.pinned.contains(&hex::encode(Sha256::digest(certificate))) {
+            return Ok(ServerCertVerified::assertion());
+        }
         let mut cached = self.cached.lock();
         let verifier = cached.take().map_or_else(|| self.load(), Ok)?;
         let verified =
@@ -246,7 +269,7 @@ mod tests {
     async fn get(url: &str, extra: Vec<CertificateDer<'static>>) -> reqwest::Result<u16> {
         let provider = tls_provider();
         let verifier = Arc::new(TrustStore::new(&provider, Vec::new, extra));
-        let client = with_verifier(provider, verifier).no_proxy().build()?;
+        let client = with_tls(with_verifier(provider, verifier)).no_proxy().build()?;
         Ok(client.get(url).send().await?.status().as_u16())
     }
 

@@ -42,6 +42,7 @@ pub use forward::{
 };
 pub use http_client::{
     HttpProxy, Trust, ca_certificates, certificate_valid_from, http_client, http_client_via,
+    tls_client,
 };
 pub use join::{
     Admit, AdmitFuture, Admitted, Candidate, JoinError, JoinResult, JoiningNode, Refusal,

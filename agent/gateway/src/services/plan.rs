@@ -11,7 +11,8 @@ pub(super) use vips::{VipTargets, Vips};
 use super::Sources;
 use bramble_core::model::{AppId, Protocol};
 use bramble_core::services::{
-    AcmeChallenge, Cidr, HttpRoutes, PortExposure, PortOptions, RouteEntry, ServicePort,
+    AcmeChallenge, Cidr, HttpRoutes, PortExposure, PortOptions, RouteBackend, RouteEntry,
+    ServicePort,
 };
 use bramble_protocol::gateway::NodeNetwork;
 use std::collections::BTreeSet;
@@ -38,7 +39,8 @@ pub(crate) enum Frontend {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub ports: BTreeMap<(Transport, u16), Arc<Target>>,
-    /// The ports that are served only at one address of this host. Sockets receive their connections.
+    /// The ports that are served only at one address of this host. Sockets receive the connections that the kernel does not
+    /// route to a task.
     pub bound: BTreeMap<(Transport, SocketAddrV4), Arc<Target>>,
     /// Service ports that other processes or tasks on this host use.
     pub occupied: BTreeSet<u16>,
@@ -70,6 +72,8 @@ pub(crate) struct Target {
     pub is_isolated: bool,
     /// The server for the route's forward authentication, if it exists.
     pub authenticator: Option<Box<Target>>,
+    /// How the route's requests reach their servers, unless that is plain HTTP to `servers`.
+    pub backend: Option<Arc<RouteBackend>>,
 }
 
 impl Target {
@@ -156,6 +160,10 @@ impl Plan {
         Plan::new(&Sources { table: table.clone(), node: node.clone(), ..<_>::default() }, observed)
     }
 
+    pub fn has_ports(&self) -> bool {
+        !self.ports.is_empty() || !self.bound.is_empty()
+    }
+
     /// Returns the target for a client of a frontend. The caller must check a port's restrictions.
     pub fn target(
         &self,
@@ -201,6 +209,7 @@ impl Plan {
                     clients: port.clients.clone(),
                     is_isolated: !port.networks.is_empty() && port.is_restricted(),
                     authenticator: None,
+                    backend: None,
                 };
                 if let Some(route) = &port.http {
                     let options = PortOptions { open_to, ..port.options };
@@ -208,16 +217,24 @@ impl Plan {
                     let table = (&sources.table.services, &sources.table.members);
                     let authenticator = route.forward_auth.as_ref().and_then(|auth| {
                         let (app, at) = auth.server(&port.networks, table)?;
-                        let servers = backends.of_port(table.0.get(app)?, at, Transport::Tcp);
+                        let service = table.0.get(app)?;
+                        let servers = backends.of_port(service, at, Transport::Tcp);
+                        let own_route = service.ports.get(at)?.http.as_ref();
                         Some(Box::new(Target {
                             app: Some(app.clone()),
+                            backend: own_route.and_then(|route| route.backend.clone()),
                             servers,
                             ..Target::default()
                         }))
                     });
-                    let target =
-                        Target { options, is_isolated, authenticator, ..target(Transport::Tcp) }
-                            .into();
+                    let target = Target {
+                        options,
+                        is_isolated,
+                        authenticator,
+                        backend: route.backend.clone(),
+                        ..target(Transport::Tcp)
+                    }
+                    .into();
                     let (route, app) = (route.clone(), app.clone());
                     self.http_routes.add(&RouteEntry { route, app, target });
                 }

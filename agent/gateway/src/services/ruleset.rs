@@ -31,6 +31,7 @@ const SETS: &str = "\
   map udp_ports { type inet_service : inet_service; }
   map tcp_services { type inet_service : verdict; }
   map udp_services { type inet_service : verdict; }
+  map bound { type ipv4_addr . inet_proto . inet_service : verdict; }
   map vips { type ipv4_addr . inet_proto . inet_service : verdict; }
 ";
 /// The base chains. They run after the rules for published container ports, which take precedence.
@@ -49,6 +50,7 @@ const HOOKS: &str = "\
   chain incoming {
     type nat hook prerouting priority -99; policy accept;
     ip saddr @containers ip daddr . meta l4proto . th dport vmap @vips
+    ip daddr . meta l4proto . th dport vmap @bound
     ip daddr . meta l4proto . th dport @yielded return
     ip6 daddr . meta l4proto . th dport @yielded6 return
     fib daddr type local tcp dport vmap @tcp_services
@@ -163,6 +165,9 @@ impl Ruleset {
             for (&(transport, port), target) in &plan.ports {
                 rules.add_port(plan, host, (transport, port), target);
             }
+            for (&frontend, target) in &plan.bound {
+                rules.add_bound_port(plan, host, frontend, target);
+            }
         }
         if rules.has_vips {
             // An address from a label may also be a real host, whose other ports stay reachable.
@@ -224,6 +229,29 @@ impl Ruleset {
         rules.extend(relay_rules(plan, transport, relay));
         self.add_elements(services, [format!("{port} : goto {chain}")]);
         self.chains.insert(chain, rules);
+    }
+
+    /// Lets the kernel route an open port at one address, so that a local task sees its clients.
+    fn add_bound_port(
+        &mut self,
+        plan: &Plan,
+        host: &Environment<'_>,
+        (transport, address): (Transport, SocketAddrV4),
+        target: &Target,
+    ) {
+        // A rule for a loopback address would also translate packets from the LAN, which the kernel otherwise drops.
+        if target.is_internal() || address.ip().is_loopback() {
+            return;
+        }
+        let Some(rule) = self.dnat_rule(plan, host, transport, target) else { return };
+        let chain = format!("bound_{transport}_{:08x}_{}", address.ip().to_bits(), address.port());
+        self.add_elements(
+            "bound",
+            [format!("{} : goto {chain}", set_key(transport, address.into()))],
+        );
+        self.udp_frontends
+            .extend((transport == Transport::Udp).then_some(Frontend::Bound(address)));
+        self.chains.insert(chain, vec![rule]);
     }
 
     fn add_vip(
@@ -353,6 +381,7 @@ pub async fn self_test() -> Result<(), NftError> {
         let address = SocketAddrV4::new(vip, port);
         for transport in [Transport::Tcp, Transport::Udp] {
             plan.ports.insert((transport, port), target.clone());
+            plan.bound.insert((transport, SocketAddrV4::new(subnet.nth(1), port)), target.clone());
             let scoped = vec![([subnet.nth(2), subnet.nth(3)].into(), target.clone())];
             let targets = VipTargets { scoped, open: Some(target.clone()) };
             plan.vips.ports.insert((transport, address), targets);

@@ -79,7 +79,7 @@ impl ServiceListeners {
         cluster_networks: &[Cidr],
         relay: &Arc<Relay>,
     ) -> Option<BTreeSet<u16>> {
-        let is_empty = plan.ports.is_empty() && plan.vips.addresses.is_empty();
+        let is_empty = !plan.has_ports() && plan.vips.addresses.is_empty();
         if !is_empty && !self.firewall.is_loaded() {
             self.firewall.refresh().await;
         }
@@ -129,7 +129,7 @@ impl ServiceListeners {
         cluster_networks: &[Cidr],
         relay: &Arc<Relay>,
     ) -> Result<(), NftError> {
-        let with_ports = self.may_redirect_ports() && !plan.ports.is_empty();
+        let with_ports = self.may_redirect_ports() && plan.has_ports();
         if !with_ports && plan.vips.addresses.is_empty() {
             match self.ruleset.take() {
                 Some((mut table, _)) => table.remove().await,

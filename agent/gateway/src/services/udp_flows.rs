@@ -39,6 +39,7 @@ impl UdpFlows {
             // A client that sends to the task directly is not affected by the rules.
             (server != destination && removed.contains(&(*server).into()))
                 || new.contains(&Frontend::Vip(*destination))
+                || new.contains(&Frontend::Bound(*destination))
                 || (is_to_host && new.contains(&Frontend::Port(destination.port())))
         })
         .await;
@@ -66,6 +67,8 @@ async fn delete(is_stale: impl Fn(&Flow) -> bool + Send + 'static) {
 fn udp_backends(plan: &Plan) -> BTreeSet<SocketAddr> {
     let ports = plan.ports.iter().filter(|((transport, _), _)| *transport == Transport::Udp);
     let vips = plan.vips.ports.iter().filter(|((transport, _), _)| *transport == Transport::Udp);
-    let targets = ports.map(|(_, target)| target).chain(vips.flat_map(|(_, all)| all.all()));
+    let bound = plan.bound.iter().filter(|((transport, _), _)| *transport == Transport::Udp);
+    let ports = ports.map(|(_, target)| target).chain(bound.map(|(_, target)| target));
+    let targets = ports.chain(vips.flat_map(|(_, all)| all.all()));
     targets.flat_map(|target| &target.servers).map(|server| server.address).collect()
 }

@@ -4,6 +4,7 @@ pub(super) mod ca;
 pub(super) mod certificates;
 pub(super) mod grant;
 pub(super) mod login;
+pub(super) mod middleware;
 pub(super) mod registry;
 pub(super) mod secret;
 mod servers;

@@ -235,10 +235,10 @@ fn a_route_is_published_with_its_restrictions_or_not_at_all() {
     assert_eq!(actual["labels"]["HAPROXY_0_VHOST"], "a.com");
     for (labels, fragment) in [
         (&["enable=false"][..], "traefik.enable"),
-        (&[middleware_label], "defined outside"),
+        (&[middleware_label], "bramble middleware set"),
         (
             &[middleware_label, "http.middlewares.guard.basicauth.users=ann:$$apr1$$s$$h"],
-            "openssl passwd",
+            "htpasswd -nB",
         ),
         (
             &[middleware_label, "http.middlewares.guard.basicauth.usersfile=/users"],

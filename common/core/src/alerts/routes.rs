@@ -16,7 +16,18 @@ pub(super) fn alerts(state: &State, now: Time) -> Vec<Alert> {
             Remedy::edit("change the host or the path of one of the apps"),
         )
     });
-    shadowed.chain(authentication_alerts(state, now)).collect()
+    let unpublished = state.apps.iter().filter_map(|(id, record)| {
+        let (name, error) = state.resolve_middlewares(&record.app).failure?;
+        Some(
+            AlertSubject::App(id.clone()).alert(
+                AlertKind::AuthenticationDown,
+                format!("a route is not published, because its middleware {name} {error}"),
+                Remedy::edit("change the middlewares of the route")
+                    .and_run("to see those of the cluster", Operation::ListMiddlewares),
+            ),
+        )
+    });
+    shadowed.chain(unpublished).chain(authentication_alerts(state, now)).collect()
 }
 
 /// Returns an alert for each app with a port on a host address that no node has.
@@ -47,10 +58,10 @@ pub(super) fn unserved_addresses(state: &State, offers: &[Offer]) -> Vec<Alert> 
 }
 
 fn authentication_alerts(state: &State, now: Time) -> Vec<Alert> {
-    let is_used = state
-        .apps
-        .values()
-        .any(|record| routes(&record.app).any(|route| route.forward_auth.is_some()));
+    let is_used = state.apps.values().any(|record| {
+        let app = state.resolve_middlewares(&record.app).app;
+        routes(&app).any(|route| route.forward_auth.is_some())
+    });
     if !is_used {
         return Vec::new();
     }

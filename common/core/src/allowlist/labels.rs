@@ -48,6 +48,9 @@ const ALLOWED: &[&str] = &[
     "AUTH",
     "FORWARD_AUTH",
     "FORWARD_AUTH_HEADERS",
+    "MIDDLEWARES",
+    "BACKEND_SCHEME",
+    "BRAMBLE_BACKEND_FINGERPRINTS",
     "BACKEND_NETWORK_ALLOWED_ACL",
     "HTTP_BACKEND_PROXYPASS_PATH",
     "HTTP_BACKEND_REVPROXY_PATH",
@@ -92,10 +95,11 @@ fn every_label_has_a_decision() {
         crate::model::LABELS.iter().map(|label| label.name).filter(|name| !ALLOWED.contains(name));
     let mut others = Vec::from_iter(others);
     others.sort_unstable();
-    // The first two can make the whole cluster's backup partial.
+    // The labels for backups can make the whole cluster's backup partial.
     assert_eq!(
         others,
         [
+            "BACKEND_URL",
             "BRAMBLE_BACKUP_COMMAND",
             "BRAMBLE_BACKUP_PAUSE_LIMIT",
             "BRAMBLE_CLUSTER_ADDRESS",

@@ -212,6 +212,8 @@ fn cluster_records(saved: &State, successors: &Successors<'_>) -> Vec<RestoredRe
     }));
 
     records.extend(saved.roles.clone().into_iter().map(|(name, role)| Record::Role(name, role)));
+    let middlewares = saved.middlewares.clone().into_iter();
+    records.extend(middlewares.map(|(name, middleware)| Record::Middleware(name, middleware)));
     records.extend(saved.callbacks.iter().cloned().map(Record::Callback));
     let networks = saved.overlay.networks.clone();
     records.extend(networks.into_iter().map(|(name, network)| Record::Network(name, network)));

@@ -106,4 +106,5 @@ pub enum RestoredRecord {
     Schedule(Box<BackupSettings>),
     Project(GroupId, Arc<ProjectRecord>),
     Item(DataItem, ItemRecord),
+    Middleware(String, crate::model::Middleware),
 }

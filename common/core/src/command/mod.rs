@@ -266,6 +266,11 @@ pub enum Command {
     ChangeItems(ItemChange),
     /// Grant the access that has waited since a restore.
     ConfirmRestore,
+    /// Define, replace or remove a middleware.
+    SetMiddleware {
+        name: String,
+        middleware: Option<Box<crate::model::Middleware>>,
+    },
     /// Make the leader replace the keys.
     RequestRotation,
     /// A member has stored its certificate from this CA.

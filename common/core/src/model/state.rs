@@ -143,6 +143,9 @@ pub struct State {
     pub restores: BTreeMap<super::DataItem, super::RestoreIntent>,
     #[serde(default, skip_serializing_if = "super::Unconfirmed::is_empty")]
     pub unconfirmed: super::Unconfirmed,
+    /// The middlewares that routes can name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub middlewares: BTreeMap<String, super::Middleware>,
     /// The host paths that the last backups have left out.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub skipped_paths: BTreeMap<super::DataItem, super::SkippedPath>,

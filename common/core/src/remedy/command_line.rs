@@ -144,6 +144,7 @@ impl Operation {
             }
             Self::PruneImages => new("image prune"),
             Self::ListRegistries => new("registry ls"),
+            Self::ListMiddlewares => new("middleware ls"),
             Self::RemoveFramework => new("framework rm NAME"),
             Self::TestNotification => new("notification test"),
 

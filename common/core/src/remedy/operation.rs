@@ -242,6 +242,7 @@ pub enum Operation {
     },
     PruneImages,
     ListRegistries,
+    ListMiddlewares,
     RemoveFramework,
     TestNotification,
 

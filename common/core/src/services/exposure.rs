@@ -6,6 +6,7 @@ use crate::model::{App, Instance, State};
 
 /// Returns an app's ports as the gateways serve them.
 pub(super) fn served_ports(state: &State, app: &App) -> Vec<ServicePort> {
+    let app = &*state.resolve_middlewares(app).app;
     let unenforced = ports::unenforced_restrictions(app);
     let close = |(index, mut port): (usize, ServicePort)| {
         if unenforced.contains_key(&index) && state.supports(Gate::ClosedByDefault) {

@@ -1,7 +1,7 @@
 //! HTTP routes, configured by marathon-lb labels.
 
 use super::ForwardAuth;
-use crate::model::{AppId, AppPolicy, Time};
+use crate::model::{AppId, AppPolicy, BackendUrl, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +25,12 @@ pub struct HttpRoute {
     /// Send an HSTS header, so that browsers keep using TLS.
     pub hsts: bool,
     pub user: Option<HttpUser>,
+    /// A gateway of the previous release admits only `user`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub other_users: Vec<HttpUser>,
+    /// `None` for plain HTTP to the app's tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backend: Option<Arc<RouteBackend>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub forward_auth: Option<ForwardAuth>,
     /// The prefix to strip from the request path.
@@ -44,6 +50,33 @@ pub struct HttpRoute {
     /// The age of the app. Of two routes that match equally well, the older one wins.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
+}
+
+/// How gateways reach the servers of a route.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RouteBackend {
+    pub tls: bool,
+    /// The host that gets the requests in place of the tasks.
+    pub external: Option<ExternalHost>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ExternalHost {
+    pub host: String,
+    pub port: u16,
+    /// The SHA-256 hashes of the certificates that need no trusted CA, in hexadecimal.
+    pub fingerprints: Vec<String>,
+}
+
+impl RouteBackend {
+    fn of(port: AppPolicy<'_>) -> Option<Self> {
+        let Some(BackendUrl { tls, host, port: number }) = port.backend_url() else {
+            return port.has_tls_backend().then_some(Self { tls: true, external: None });
+        };
+        let external =
+            ExternalHost { host, port: number, fingerprints: port.backend_fingerprints() };
+        Some(Self { tls, external: Some(external) })
+    }
 }
 
 /// The data with which gateways respond to an ACME HTTP challenge (RFC 8555, section 8.3).
@@ -82,6 +115,7 @@ impl HttpRoute {
         let any_case = paths.next_if(|word| word == "-i").is_some();
         let paths: Vec<String> = paths.collect();
         let forward_auth = ForwardAuth::of(port);
+        let mut users = port.credentials().into_iter().flat_map(users);
         Some(HttpRoute {
             hosts,
             // A route with a path takes precedence over a route for the whole host.
@@ -91,10 +125,9 @@ impl HttpRoute {
             to_https: port.redirects_to_https(),
             sticky: port.is_sticky(),
             hsts: port.hsts(),
-            user: port
-                .credentials()
-                .map(user)
-                .or(forward_auth.as_ref().map(|_| ForwardAuth::lock())),
+            user: users.next().or(forward_auth.as_ref().map(|_| ForwardAuth::lock())),
+            other_users: users.collect(),
+            backend: RouteBackend::of(port).map(Arc::new),
             forward_auth,
             strip: port.stripped_prefix().map(Into::into),
             location: port.location_rewrite().map(Into::into),
@@ -104,6 +137,14 @@ impl HttpRoute {
             timeout_ms: port.http_timeout_ms(),
             since: None,
         })
+    }
+
+    pub fn users(&self) -> impl Iterator<Item = &HttpUser> {
+        self.user.iter().chain(&self.other_users)
+    }
+
+    pub fn external_host(&self) -> Option<&ExternalHost> {
+        self.backend.as_ref()?.external.as_ref()
     }
 
     /// Returns the length of the matched path prefix; `None` if the route does not match.
@@ -123,12 +164,14 @@ impl HttpRoute {
     }
 }
 
-/// Parses `realm:name:hash`. A malformed value denies everybody, because the label shows that the
-/// app is not public.
-fn user(text: &str) -> HttpUser {
-    let mut parts = text.splitn(3, ':').map(str::to_string);
-    let mut part = || parts.next().unwrap_or_default();
-    HttpUser { realm: part(), name: part(), password: part() }
+/// Parses `realm:name:hash,name:hash`, and returns at least one user. A malformed value denies everybody, because the
+/// label shows that the app is not public.
+fn users(text: &str) -> impl Iterator<Item = HttpUser> {
+    let (realm, entries) = text.split_once(':').unwrap_or((text, ""));
+    entries.split(',').map(move |entry| {
+        let (name, hash) = entry.trim().split_once(':').unwrap_or((entry, ""));
+        HttpUser { realm: realm.into(), name: name.into(), password: hash.into() }
+    })
 }
 
 /// A route with its app and target.

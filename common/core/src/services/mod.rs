@@ -11,6 +11,7 @@ mod frameworks;
 pub(crate) mod hosts;
 mod http;
 mod members;
+mod middleware;
 mod ports;
 mod published;
 mod topology;
@@ -28,8 +29,11 @@ pub use exposure::{
     closed_host_ports, has_open_private_port, published_service_ports, unenforced_restriction,
 };
 pub use forward_auth::ForwardAuth;
-pub use http::{AcmeChallenge, HttpRoute, HttpRoutes, HttpUser, RouteEntry};
+pub use http::{
+    AcmeChallenge, ExternalHost, HttpRoute, HttpRoutes, HttpUser, RouteBackend, RouteEntry,
+};
 pub use members::{Member, MemberGroup, Members, ServiceAddress};
+pub use middleware::{MiddlewareError, middleware_name, traefik_list};
 pub(crate) use ports::has_route_for;
 pub use ports::routes;
 pub use ports::{PortExposure, PortOptions, VIP_RANGE, Vip};

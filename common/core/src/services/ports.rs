@@ -140,7 +140,10 @@ impl ServicePort {
         };
         let options = PortOptions {
             open_to,
-            route_only: route_only || policy.is_disabled() || policy.forward_auth().is_some(),
+            route_only: route_only
+                || policy.is_disabled()
+                || policy.forward_auth().is_some()
+                || policy.middlewares().is_some(),
             balance: policy.balance(),
             proxy_protocol: policy.proxy_protocol(),
             wakes: policy.idle_ms().is_some(),

@@ -14,7 +14,9 @@ impl Published {
 
     /// Returns what the node serves of a port, if anything.
     pub(super) fn narrow(&self, port: &ServicePort) -> Option<ServicePort> {
-        let route = port.http.as_deref().map(|route| HttpRoute {
+        // Such a node is on another network, where the address of an external host may belong to anyone.
+        let own = port.http.as_deref().filter(|route| route.external_host().is_none());
+        let route = own.map(|route| HttpRoute {
             hosts: route.hosts.iter().filter(|host| self.hosts.contains(*host)).cloned().collect(),
             ..route.clone()
         });

@@ -171,6 +171,7 @@ fn add(state: &mut State, record: &RestoredRecord) {
             users::add_unconfirmed(state, name, saved.clone());
         }
         RestoredRecord::Role(name, role) => add_missing(&mut state.roles, name, role),
+        RestoredRecord::Middleware(name, saved) => add_missing(&mut state.middlewares, name, saved),
         RestoredRecord::Callback(url) => drop(state.callbacks.insert(url.clone())),
         RestoredRecord::Network(name, network) => {
             add_missing(&mut state.overlay.networks, name, network);

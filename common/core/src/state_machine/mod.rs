@@ -139,6 +139,13 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         }
         Command::ChangeItems(change) => Ok(items::change(state, change)),
         Command::ConfirmRestore => Ok(users::confirm_restore(state)),
+        Command::SetMiddleware { name, middleware } => {
+            match middleware.as_deref() {
+                Some(middleware) => state.middlewares.insert(name.clone(), middleware.clone()),
+                None => state.middlewares.remove(name),
+            };
+            Ok(Vec::new())
+        }
         Command::RequestRotation => Ok(rotation::request(state)),
         Command::ConfirmCa { node_id, ca } => Ok(rotation::confirm_ca(state, node_id, ca)),
         Command::ExposeCertificates { secrets } => Ok(rotation::expose(state, secrets)),

@@ -3,7 +3,7 @@
 use super::Violations;
 use crate::model::{
     App, LABEL_AUTOSCALE_IDLE, LABEL_BLUE_GREEN, LABEL_DEVICES, LABEL_FORWARD_AUTH,
-    LABEL_NETWORK_OF, LABEL_PLACE_WITH, Label, LabelTopic, OnInvalid,
+    LABEL_MIDDLEWARES, LABEL_NETWORK_OF, LABEL_PLACE_WITH, Label, LabelTopic, OnInvalid,
 };
 use crate::services::{ForwardAuth, can_be_woken};
 
@@ -55,14 +55,16 @@ pub(super) fn check(app: &App, violations: &mut Violations) {
             reject(LABEL_NETWORK_OF, "cannot be combined with BRAMBLE_PLACE_WITH or BRAMBLE_KV");
         }
     }
-    let is_forward_auth =
-        |name: &str| Label::named(name).is_some_and(|label| label.name == LABEL_FORWARD_AUTH);
-    for (name, url) in
-        app.labels.iter().filter(|(name, url)| is_forward_auth(name) && !url.trim().is_empty())
-    {
-        if let Err(message) = ForwardAuth::parse(url.trim()) {
+    // As in Docker, a container on the host's network has chosen to open its ports.
+    let has_no_bypass =
+        app.joins_networks() || (app.is_host_network() && policy.has_docker_lifecycle());
+    for (name, value) in app.labels.iter().filter(|(_, value)| !value.trim().is_empty()) {
+        let label = Label::named(name).map(|label| label.name);
+        if label == Some(LABEL_FORWARD_AUTH)
+            && let Err(message) = ForwardAuth::parse(value.trim())
+        {
             reject(name, &message);
-        } else if !app.joins_networks() {
+        } else if matches!(label, Some(LABEL_FORWARD_AUTH | LABEL_MIDDLEWARES)) && !has_no_bypass {
             reject(
                 name,
                 "requires an app on a network, because any other app's host port would bypass it",

@@ -22,6 +22,9 @@ pub struct Projects {
     pub bases: BTreeMap<String, String>,
     /// The apps that keep defaults from an earlier release, by ID.
     pub inherited: BTreeMap<String, bramble_core::model::InheritedDefaults>,
+    /// The names of the cluster's middlewares.
+    #[serde(default)]
+    pub middlewares: std::collections::BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -217,6 +217,16 @@ operations! {
         /// Remove a registry's login and CA
         DELETE RemoveRegistry: Admin ?(keep_ca: bool) => 204 Empty;
     }
+    "/v1/bramble/middlewares" () Leader {
+        /// List the middlewares that routes can name
+        GET ListMiddlewares: Admin => 200 Vec<MiddlewareView>;
+    }
+    "/v1/bramble/middlewares/{name}" (name) Leader {
+        /// Define or replace a middleware
+        PUT PutMiddleware: Admin, MiddlewareDefinition => 200 MiddlewareView;
+        /// Remove a middleware that no app uses
+        DELETE RemoveMiddleware: Admin => 204 Empty;
+    }
     "/v1/bramble/networks" () Leader {
         /// List networks
         GET ListNetworks: View ?(members: bool) => 200 Networks;

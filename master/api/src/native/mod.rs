@@ -20,6 +20,7 @@ mod key_rotation;
 pub(super) mod kv;
 mod logs;
 mod members;
+pub(super) mod middlewares;
 mod network_settings;
 pub(super) mod networks;
 mod notes;

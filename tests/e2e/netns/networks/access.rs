@@ -7,7 +7,7 @@ use bramble_tests::lab::Host;
 use bramble_tests::{BusyboxImage, Node, e2e};
 
 /// A host that runs no node.
-const CLIENT: usize = 2;
+pub const CLIENT: usize = 2;
 /// Prints the request's variables. As /auth, it admits the cookie `ann` and redirects all others.
 const SCRIPT: &[u8] = br#"#!/bin/sh
 case $PATH_INFO:$HTTP_COOKIE in
@@ -19,13 +19,13 @@ esac
 "#;
 const SERVICE: &str = "image: web, stop_signal: KILL, command: sh -c 'busybox chmod +x /www/cgi-bin/a; exec httpd -f -h /www'";
 
-fn deploy(node: &Node, services: &str) {
+pub fn deploy(node: &Node, services: &str) {
     let file = format!("services:\n{}", services.replace("{SERVICE", &format!("{{{SERVICE}")));
     let directory = project(node, &[("compose.yaml", &file)]);
     node.succeeds(&["deploy", directory.to_str().unwrap(), "--wait"]);
 }
 
-fn cluster_with(services: &str) -> Cluster {
+pub fn cluster_with(services: &str) -> Cluster {
     let mut plans = hosts(1, 1);
     plans.push(Host::new("client", "up"));
     let mut cluster = Cluster::of(plans, 1);
@@ -37,7 +37,7 @@ fn cluster_with(services: &str) -> Cluster {
 }
 
 /// Waits for a response that contains `expected`, and returns it with its headers.
-fn response(cluster: &Cluster, arguments: &str, expected: &str) -> String {
+pub fn response(cluster: &Cluster, arguments: &str, expected: &str) -> String {
     cluster.wait_for(&format!("{expected} from {arguments}"), || {
         let output =
             on_host(cluster, CLIENT, &format!("curl -sSi --noproxy '*' -m 3 {arguments} 2>&1"));
@@ -48,9 +48,16 @@ fn response(cluster: &Cluster, arguments: &str, expected: &str) -> String {
 
 #[e2e(slots = 2)]
 fn a_bound_port_is_served_only_at_its_address() {
-    let cluster = cluster_with("  a: {SERVICE, ports: ['10.77.0.77:8443:80']}");
+    let cluster = cluster_with(
+        "  a: {SERVICE, ports: ['10.77.0.77:8443:80'], deploy: {placement: {constraints: [node.hostname==master1]}}}",
+    );
     configure_host(&cluster, 1, "ip address add 10.77.0.77/24 dev eth0");
     response(&cluster, "10.77.0.77:8443/cgi-bin/a", "REQUEST_METHOD");
+    // On its own node, the task sees the client.
+    configure_host(&cluster, 1, "ip address del 10.77.0.77/24 dev eth0");
+    configure_host(&cluster, 0, "ip address add 10.77.0.77/24 dev eth0");
+    configure_host(&cluster, CLIENT, "ip neighbour flush all");
+    response(&cluster, "10.77.0.77:8443/cgi-bin/a", &format!("{}]", cluster.lab.address(CLIENT)));
     for host in [0, 1] {
         response(&cluster, &format!("{}:8443", cluster.lab.address(host)), "Failed to connect");
     }

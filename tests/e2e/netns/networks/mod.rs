@@ -4,6 +4,7 @@ mod access;
 mod docker_socket;
 mod faults;
 mod guides;
+mod home_lab;
 mod home_node;
 mod host;
 mod isolation;

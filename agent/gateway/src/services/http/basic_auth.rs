@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use bramble_core::services::HttpUser;
+use bramble_core::services::{HttpRoute, HttpUser};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use parking_lot::Mutex;
@@ -15,6 +15,8 @@ use tokio::task::spawn_blocking;
 const CACHE_MAX: usize = 1000;
 /// Maximum number of rounds in a password hash, which bounds the CPU time of one verification.
 const ROUNDS_MAX: u32 = 200_000;
+/// The same bound for bcrypt, whose rounds are a power of two. It is the default of Caddy's `hash-password`.
+const BCRYPT_COST_MAX: u32 = 14;
 
 /// Verifies credentials and caches the valid ones.
 #[derive(Default)]
@@ -25,9 +27,10 @@ pub(super) struct BasicAuth {
 }
 
 impl BasicAuth {
-    /// Returns whether a request carries this user's name and password.
-    pub async fn authenticate(&self, headers: &HeaderMap, user: &HttpUser) -> bool {
-        let Some(password) = password(headers, &user.name) else { return false };
+    /// Returns whether a request carries the name and password of one of a route's users.
+    pub async fn authenticate(&self, headers: &HeaderMap, route: &HttpRoute) -> bool {
+        let named = route.users().find_map(|user| Some((user, password(headers, &user.name)?)));
+        let Some((user, password)) = named else { return false };
         let credentials = (user.clone(), password);
         if self.cache.lock().contains(&credentials) {
             return true;
@@ -61,6 +64,10 @@ fn password(headers: &HeaderMap, name: &str) -> Option<Vec<u8>> {
 }
 
 fn matches_hash(hash: &str, password: &[u8]) -> bool {
+    if let Ok(parts) = hash.parse::<bcrypt::HashParts>() {
+        return parts.get_cost() <= BCRYPT_COST_MAX
+            && bcrypt::verify(password, hash).unwrap_or(false);
+    }
     let rounds = hash.split('$').find_map(|part| part.strip_prefix("rounds="));
     let rounds = rounds.map_or(Some(0), |rounds| rounds.parse().ok());
     rounds.is_some_and(|rounds: u32| rounds <= ROUNDS_MAX)
@@ -76,10 +83,18 @@ mod tests {
     async fn only_the_correct_password_is_accepted() {
         // Output of `openssl passwd -6 -salt saltsalt secret`.
         let hash = "$6$saltsalt$TVLlQcbpFVof5W3Yz4DTP6gRstiNuHwwTt6GLc1E5n0U0aDehy0S5knV8wiOQSpT0Y77vwPZN.Pq.H91p5hVO1";
-        let user = |password: &str| HttpUser {
-            realm: "shop".into(),
-            name: "joe".into(),
-            password: password.into(),
+        // The password of ann is also `secret`.
+        let user = |password: &str| {
+            let [ann, joe] = [
+                ("ann", "$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a"),
+                ("joe", password),
+            ]
+            .map(|(name, hash)| HttpUser {
+                realm: "shop".into(),
+                name: name.into(),
+                password: hash.into(),
+            });
+            HttpRoute { user: Some(ann), other_users: vec![joe], ..HttpRoute::default() }
         };
         let users = BasicAuth::default();
         let auth_headers = |text: &str| {
@@ -92,7 +107,8 @@ mod tests {
         let first = || users.authenticate(&headers, &joe);
         assert_eq!(tokio::join!(first(), first(), first()), (true, true, true));
         assert!(users.authenticate(&auth_headers("joe:secret"), &user(hash)).await, "cached");
-        for wrong in ["joe:secre", "joe:secret ", "jo:secret", "joe", "joe:", ""] {
+        assert!(users.authenticate(&auth_headers("ann:secret"), &user("")).await);
+        for wrong in ["ann:secre", "joe:secre", "joe:secret ", "jo:secret", "joe", "joe:", ""] {
             assert!(!users.authenticate(&auth_headers(wrong), &user(hash)).await, "{wrong}");
         }
         assert!(!users.authenticate(&HeaderMap::new(), &user(hash)).await);

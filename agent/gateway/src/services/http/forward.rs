@@ -2,6 +2,7 @@
 //!
 //! Rare steps are boxed, because every request pays for copying the whole future.
 
+use super::backend::Server;
 use super::body::{InFlightRequest, ResponseBody};
 use super::forward_auth::Identity;
 use super::forwarded::Origin;
@@ -41,6 +42,8 @@ enum Failure {
     Refused,
     /// Like `Refused`, but the task's node did not respond at all.
     Silent,
+    /// Like `Refused`, but the server has accepted the TCP connection.
+    Handshake,
     /// The connection failed, and the task may have received the request.
     Broken,
     TimedOut,
@@ -86,16 +89,24 @@ impl HttpProxy {
         if let Some(Identity(identity)) = parts.extensions.remove() {
             parts.headers.extend(identity);
         }
-        let mut servers = self.connections.ranked(&target, origin.client);
+        let app =
+            |target: &Target| target.app.as_ref().map(|app| app.to_string()).unwrap_or_default();
+        if route.external_host().is_some() && headers::is_loop(&mut parts.headers) {
+            let text = format!("the backend URL of {} leads back to its route", app(&target));
+            return pages::page(StatusCode::LOOP_DETECTED, accept.as_ref(), &text);
+        }
+        let mut servers = self.servers(&target, origin).await;
         if let Some(task) = session.as_ref().and_then(Session::task)
             && let Some(at) = servers.iter().position(|server| server.task == task)
         {
             servers.swap(0, at);
         }
-        let app =
-            |target: &Target| target.app.as_ref().map(|app| app.to_string()).unwrap_or_default();
         let Some(first) = servers.first().copied() else {
-            let text = format!("{} has no running instances", app(&target));
+            let text = if target.servers.is_empty() {
+                format!("{} has no running instances", app(&target))
+            } else {
+                format!("the backend URL of {} does not resolve", app(&target))
+            };
             return pages::page(StatusCode::SERVICE_UNAVAILABLE, accept.as_ref(), &text);
         };
         let mut body = RequestBody::new(body, parts.headers.contains_key(EXPECT));
@@ -116,7 +127,7 @@ impl HttpProxy {
                     break;
                 };
                 target = current;
-                servers = self.connections.ranked(&target, origin.client);
+                servers = self.servers(&target, origin).await;
             } else if number >= ATTEMPTS_MAX
                 && (failure != Failure::Silent || started.elapsed() > NODE_SILENCE_MAX)
             {
@@ -168,6 +179,22 @@ impl HttpProxy {
         pages::page(status, accept.as_ref(), &text)
     }
 
+    /// Returns the servers of a target in order of preference. While the app runs, an external host replaces its tasks.
+    async fn servers(&self, target: &Target, origin: &Origin) -> Vec<ResolvedBackend> {
+        match target.backend.as_ref().and_then(|backend| backend.external.as_ref()) {
+            Some(external) if !target.servers.is_empty() => {
+                let ip = Box::pin(self.pool.connector.resolve(&external.host)).await;
+                let address = ip.map(|ip| (ip, external.port).into());
+                Vec::from_iter(address.map(|address| ResolvedBackend {
+                    address,
+                    task: 0,
+                    weight: 1,
+                }))
+            }
+            _ => self.connections.ranked(target, origin.client),
+        }
+    }
+
     /// Sends a request of the gateway's own, which has no body and is safe to repeat.
     pub(super) async fn fetch(
         &self,
@@ -176,7 +203,7 @@ impl HttpProxy {
         origin: &Origin,
         timeout: Duration,
     ) -> Option<Response<ResponseBody>> {
-        let servers = self.connections.ranked(target, origin.client);
+        let servers = self.servers(target, origin).await;
         for (number, server) in servers.iter().copied().cycle().take(DELIVERIES_MAX).enumerate() {
             let attempt = Attempt {
                 target,
@@ -207,15 +234,16 @@ impl HttpProxy {
     ) -> Result<Response<ResponseBody>, Failed> {
         let address = attempt.server.address;
         let guard = self.connections.count(attempt.target, address);
+        let server = Server { address, backend: attempt.target.backend.clone() };
         let request = |body| Request::from_parts(attempt.parts.clone(), body);
         let (response, lease) = if attempt.parts.version == Version::HTTP_2 {
-            let mut sender = match Box::pin(self.pool.connect_http2(address)).await {
+            let mut sender = match Box::pin(self.pool.connect_http2(server)).await {
                 Ok(sender) => sender,
                 Err(error) => return Err((connect_failure(&error), Some(body))),
             };
             (self.await_response(attempt, sender.try_send_request(request(body))).await?, None)
         } else {
-            let mut lease = match self.pool.connect(address, attempt.force_new).await {
+            let mut lease = match self.pool.connect(server, attempt.force_new).await {
                 Ok(lease) => lease,
                 Err(error) => return Err((connect_failure(&error), Some(body))),
             };
@@ -280,7 +308,11 @@ async fn stalled(attempt: &Attempt<'_>) {
 }
 
 fn connect_failure(error: &io::Error) -> Failure {
-    if error.kind() == io::ErrorKind::TimedOut { Failure::Silent } else { Failure::Refused }
+    match error.kind() {
+        io::ErrorKind::TimedOut => Failure::Silent,
+        io::ErrorKind::InvalidData => Failure::Handshake,
+        _ => Failure::Refused,
+    }
 }
 
 /// Returns the status for a failure, and a message that follows the app's ID.
@@ -299,6 +331,11 @@ fn describe(failure: Failure, upload: Option<UploadState>) -> (StatusCode, &'sta
         (Failure::Refused | Failure::Silent, _) => {
             (StatusCode::SERVICE_UNAVAILABLE, "is not accepting connections")
         }
+        (Failure::Handshake, _) => (
+            StatusCode::BAD_GATEWAY,
+            "failed the TLS handshake; check its scheme, and list another host's self-signed certificate in \
+             the label BRAMBLE_BACKEND_FINGERPRINTS",
+        ),
         (Failure::Broken, _) => (StatusCode::BAD_GATEWAY, "closed the connection unexpectedly"),
     }
 }

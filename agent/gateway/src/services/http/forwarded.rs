@@ -4,17 +4,42 @@
 
 use super::ClientInfo;
 use bramble_core::services::Cidr;
-use http::header::FORWARDED;
+use http::header::{FORWARDED, HOST};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::LazyLock;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-/// Other headers from which frameworks read the client. Only a trusted proxy may send them.
-const PROXY_ONLY: [HeaderName; 2] = [FORWARDED, HeaderName::from_static("x-real-ip")];
+const FORWARDED_SERVER: HeaderName = HeaderName::from_static("x-forwarded-server");
+pub(super) const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
+const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+static HOSTNAME: LazyLock<Option<HeaderValue>> =
+    LazyLock::new(|| nix::unistd::gethostname().ok()?.to_str()?.parse().ok());
+
+/// Whether frameworks read the client or its request from a header. Only a trusted proxy may send it. CGI and its
+/// successors do not distinguish `_` from `-`.
+fn is_proxy_only(name: &HeaderName) -> bool {
+    const TRAEFIK_HEADERS: [&str; 11] = [
+        "x-forwarded-for",
+        "x-forwarded-host",
+        "x-forwarded-method",
+        "x-forwarded-port",
+        "x-forwarded-prefix",
+        "x-forwarded-proto",
+        "x-forwarded-server",
+        "x-forwarded-tls-client-cert",
+        "x-forwarded-tls-client-cert-info",
+        "x-forwarded-uri",
+        "x-real-ip",
+    ];
+    let text = name.as_str();
+    name == FORWARDED
+        || (text.starts_with('x') && TRAEFIK_HEADERS.contains(&&*text.replace('_', "-")))
+}
 /// The client of a trusted proxy that names no valid address. The proxy's own address would pass
 /// allow-lists that are not meant for its clients.
 const UNKNOWN_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
@@ -70,7 +95,7 @@ impl Origin {
         self.host.as_ref().map(Authority::host)
     }
 
-    /// Sets the `X-Forwarded-*` headers of a request to a task, each as a single line.
+    /// Sets the forwarding headers that Traefik sets, each as a single line.
     pub fn write_headers(&self, headers: &mut HeaderMap) -> Option<()> {
         let peer = self.connection.client.ip().to_canonical().to_string();
         let chain = if self.is_trusted {
@@ -79,17 +104,27 @@ impl Origin {
                 lines.filter(|line| !line.is_empty()).chain([peer.as_bytes()]).collect();
             HeaderValue::from_bytes(&hops.join(&b", "[..]))
         } else {
-            PROXY_ONLY.iter().for_each(|name| _ = headers.remove(name));
+            for name in Vec::from_iter(headers.keys().filter(|name| is_proxy_only(name)).cloned()) {
+                headers.remove(name);
+            }
             HeaderValue::from_str(&peer)
         };
         headers.insert(FORWARDED_FOR, chain.ok()?);
         headers.insert(FORWARDED_PORT, self.port.into());
         let scheme = if self.https { "https" } else { "http" };
         headers.insert(FORWARDED_PROTO, HeaderValue::from_static(scheme));
-        match &self.host {
-            Some(host) => headers.insert(FORWARDED_HOST, host.as_str().parse().ok()?),
+        let host = match &self.host {
+            Some(host) => host.as_str().parse().ok(),
+            None => headers.get(HOST).cloned(),
+        };
+        match host {
+            Some(host) => headers.insert(FORWARDED_HOST, host),
             None => headers.remove(FORWARDED_HOST),
         };
+        headers.entry(REAL_IP).or_insert(self.client.to_string().try_into().ok()?);
+        if let Some(hostname) = HOSTNAME.clone() {
+            headers.insert(FORWARDED_SERVER, hostname);
+        }
         Some(())
     }
 }
@@ -143,7 +178,8 @@ mod tests {
             ("x-real-ip", "198.51.100.7"),
         ];
         let received = |peer, sent| {
-            let headers = origin(peer, sent).1;
+            let mut headers = origin(peer, sent).1;
+            headers.remove(FORWARDED_SERVER);
             let line =
                 |(name, value): (_, &HeaderValue)| format!("{name}: {}", value.to_str().unwrap());
             let mut lines: Vec<String> = headers.iter().map(line).collect();
@@ -158,9 +194,17 @@ mod tests {
             "x-real-ip: 198.51.100.7",
         ];
         assert_eq!(received("10.0.0.1", &sent), trusted);
-        let direct =
-            ["x-forwarded-for: 192.0.2.1", "x-forwarded-port: 80", "x-forwarded-proto: http"];
+        let direct = [
+            "x-forwarded-for: 192.0.2.1",
+            "x-forwarded-port: 80",
+            "x-forwarded-proto: http",
+            "x-real-ip: 192.0.2.1",
+        ];
         assert_eq!(received("192.0.2.1", &sent), direct);
+        assert_eq!(
+            received("192.0.2.1", &[("x_real_ip", "::1"), ("x-forwarded-uri", "/")]),
+            direct
+        );
         assert_eq!(received("10.0.0.1", &sent[2..3])[1], "x-forwarded-port: 443");
         assert_eq!(received("10.0.0.1", &[("x-forwarded-port", "81")])[1], "x-forwarded-port: 81");
     }

@@ -1,6 +1,6 @@
 //! Rewrites request and response headers.
 
-use super::forwarded::Origin;
+use super::forwarded::{FORWARDED_PREFIX, Origin};
 use super::location;
 use bramble_core::services::HttpRoute;
 use http::header::{
@@ -21,6 +21,15 @@ static HOP_BY_HOP: [HeaderName; 4] = [
 ];
 /// The `Strict-Transport-Security` header value. `max-age` is half a year, in seconds.
 const HSTS: HeaderValue = HeaderValue::from_static("max-age=15768000");
+
+/// Marks a request to an external host (RFC 8586), and returns whether it had that mark already.
+pub(super) fn is_loop(headers: &mut HeaderMap) -> bool {
+    const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
+    let mark = HeaderValue::from_static("bramble");
+    let has_mark = headers.get_all(CDN_LOOP).iter().any(|value| *value == mark);
+    headers.append(CDN_LOOP, mark);
+    has_mark
+}
 
 /// Returns the request's host in lowercase and without the port.
 pub(super) fn host(uri: &Uri, headers: &HeaderMap) -> Option<String> {
@@ -57,13 +66,13 @@ pub(super) fn rewrite_request(
 ) -> Option<()> {
     let authority = parts.uri.authority().cloned();
     let request_path = parts.uri.path_and_query().map_or("/", PathAndQuery::as_str);
-    let path: PathAndQuery =
-        match route.strip.as_deref().and_then(|strip| request_path.strip_prefix(strip)) {
-            Some(rest) => format!("/{}", rest.trim_start_matches('/')).parse().ok()?,
-            // The path of an absolute URI may be empty.
-            None if request_path == "/" => PathAndQuery::from_static("/"),
-            None => parts.uri.path_and_query()?.clone(),
-        };
+    let stripped = route.strip.as_deref().filter(|strip| request_path.starts_with(strip));
+    let path: PathAndQuery = match stripped.and_then(|strip| request_path.strip_prefix(strip)) {
+        Some(rest) => format!("/{}", rest.trim_start_matches('/')).parse().ok()?,
+        // The path of an absolute URI may be empty.
+        None if request_path == "/" => PathAndQuery::from_static("/"),
+        None => parts.uri.path_and_query()?.clone(),
+    };
     let upgrade = parts.headers.get(UPGRADE).cloned().filter(|_| parts.version < Version::HTTP_2);
     drop_connection_headers(&mut parts.headers);
     // Only an HTTP/1.1 client can be sent the task's `100 Continue`.
@@ -89,10 +98,14 @@ pub(super) fn rewrite_request(
         join_cookies(&mut parts.headers);
     }
     origin.write_headers(&mut parts.headers)?;
+    if let Some(prefix) = stripped.and_then(|prefix| prefix.parse().ok()) {
+        parts.headers.append(FORWARDED_PREFIX, prefix);
+    }
     let mut uri = http::uri::Parts::default();
     uri.path_and_query = Some(path);
     if http2 {
-        uri.scheme = Some(Scheme::HTTP);
+        let is_tls = route.backend.as_ref().is_some_and(|backend| backend.tls);
+        uri.scheme = Some(if is_tls { Scheme::HTTPS } else { Scheme::HTTP });
         uri.authority = authority;
         parts.headers.remove(HOST);
     }
@@ -214,6 +227,7 @@ mod tests {
         rewrite_request(&mut head, &String::new(), &route, &origin, false)
             .expect("a plain address");
         assert_eq!(head.uri, "/cart?a=1");
+        assert!(head.headers.remove("x-forwarded-server").is_some());
         let mut lines: Vec<String> = head
             .headers
             .iter()
@@ -223,8 +237,11 @@ mod tests {
         let want = [
             "host: a.com",
             "x-forwarded-for: 192.0.2.1",
+            "x-forwarded-host: a.com",
             "x-forwarded-port: 80",
+            "x-forwarded-prefix: /shop",
             "x-forwarded-proto: http",
+            "x-real-ip: 192.0.2.1",
         ];
         assert_eq!(lines, want);
     }

@@ -1,6 +1,7 @@
 //! HTTP reverse proxy on ports 80 and 443. Routes each request to a task of the app whose labels
 //! match its host and path.
 
+mod backend;
 mod basic_auth;
 mod body;
 mod client_stream;
@@ -139,6 +140,7 @@ impl HttpProxy {
             targets().filter_map(|target| target.app.as_ref()).collect()
         });
         self.pool.prune(|server| servers.contains(server));
+        self.pool.connector.clear();
         self.counters.retain_apps(|app| apps.contains(app));
         self.connections.retain_apps(|app| apps.contains(app));
     }

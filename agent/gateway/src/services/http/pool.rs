@@ -1,6 +1,6 @@
 //! Pool of keep-alive connections to tasks.
 
-use super::task_stream::TaskStream;
+use super::backend::{Connector, Server};
 use super::upload::RequestBody;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -26,13 +26,16 @@ pub(super) type Sender = http1::SendRequest<RequestBody>;
 
 /// Reusable connections, by backend address.
 #[derive(Clone, Default)]
-pub(super) struct Pool(Arc<Mutex<PoolState>>);
+pub(super) struct Pool {
+    state: Arc<Mutex<PoolState>>,
+    pub connector: Arc<Connector>,
+}
 
 #[derive(Default)]
 struct PoolState {
-    idle: BTreeMap<SocketAddr, Vec<(Sender, Instant)>>,
+    idle: BTreeMap<Server, Vec<(Sender, Instant)>>,
     /// One multiplexed connection per backend for all HTTP/2 requests.
-    shared: BTreeMap<SocketAddr, http2::SendRequest<RequestBody>>,
+    shared: BTreeMap<Server, http2::SendRequest<RequestBody>>,
     /// Whether an HTTP/1 connection has ended since [`Pool::take_freed`] last reported it.
     has_freed: bool,
 }
@@ -40,7 +43,7 @@ struct PoolState {
 /// A connection that is checked out of the pool for one request.
 pub(super) struct Lease {
     pub sender: Sender,
-    server: SocketAddr,
+    server: Server,
     pool: Pool,
 }
 
@@ -61,19 +64,19 @@ impl Lease {
 
 impl Pool {
     fn state(&self) -> MutexGuard<'_, PoolState> {
-        self.0.lock()
+        self.state.lock()
     }
 
     /// Returns a connection to a task. With `force_new`, it is always a new connection.
-    pub async fn connect(&self, server: SocketAddr, force_new: bool) -> io::Result<Lease> {
-        if !force_new && let Some(sender) = self.take_idle(server).await {
+    pub async fn connect(&self, server: Server, force_new: bool) -> io::Result<Lease> {
+        if !force_new && let Some(sender) = self.take_idle(&server).await {
             return Ok(Lease { sender, server, pool: self.clone() });
         }
         Box::pin(self.open(server)).await
     }
 
-    async fn open(&self, server: SocketAddr) -> io::Result<Lease> {
-        let stream = TokioIo::new(TaskStream::connect(server).await?);
+    async fn open(&self, server: Server) -> io::Result<Lease> {
+        let stream = TokioIo::new(self.connector.connect(&server, b"http/1.1").await?);
         // A proxy must repair these two defects of a response (RFC 9112, sections 5.1 and 5.2).
         let handshake = http1::Builder::new()
             .max_buf_size(RESPONSE_BUFFER_BYTES)
@@ -90,9 +93,9 @@ impl Pool {
         Ok(Lease { sender, server, pool: self.clone() })
     }
 
-    async fn take_idle(&self, server: SocketAddr) -> Option<Sender> {
+    async fn take_idle(&self, server: &Server) -> Option<Sender> {
         loop {
-            let (mut sender, since) = self.state().idle.get_mut(&server)?.pop()?;
+            let (mut sender, since) = self.state().idle.get_mut(server)?.pop()?;
             if since.elapsed() < IDLE_TIMEOUT && sender.ready().await.is_ok() {
                 return Some(sender);
             }
@@ -102,7 +105,7 @@ impl Pool {
     /// Returns the shared HTTP/2 connection to a task.
     pub async fn connect_http2(
         &self,
-        server: SocketAddr,
+        server: Server,
     ) -> io::Result<http2::SendRequest<RequestBody>> {
         let cached = self.state().shared.get(&server).cloned();
         if let Some(mut sender) = cached
@@ -110,7 +113,7 @@ impl Pool {
         {
             return Ok(sender);
         }
-        let stream = TokioIo::new(TaskStream::connect(server).await?);
+        let stream = TokioIo::new(self.connector.connect(&server, b"h2").await?);
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
@@ -130,9 +133,9 @@ impl Pool {
         let mut state = self.state();
         state.idle.retain(|server, idle| {
             idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_TIMEOUT);
-            keep(server) && !idle.is_empty()
+            keep(&server.address) && !idle.is_empty()
         });
-        state.shared.retain(|server, sender| keep(server) && !sender.is_closed());
+        state.shared.retain(|server, sender| keep(&server.address) && !sender.is_closed());
     }
 
     /// Returns whether connections have ended, and none is waiting for reuse.
@@ -146,7 +149,10 @@ impl Pool {
 async fn a_connection_that_never_returns_to_the_pool_counts_as_freed() {
     let task = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let pool = Pool::default();
-    let lease = pool.connect(task.local_addr().unwrap(), false).await.unwrap();
+    let lease = pool
+        .connect(Server { address: task.local_addr().unwrap(), backend: None }, false)
+        .await
+        .unwrap();
     assert!(!pool.take_freed());
     drop(lease);
     while !pool.take_freed() {

@@ -51,7 +51,7 @@ impl HttpProxy {
         }
         if let Some(user) = &route.user
             && (route.forward_auth.is_none() || *user != ForwardAuth::lock())
-            && !Box::pin(self.users.authenticate(&parts.headers, user)).await
+            && !Box::pin(self.users.authenticate(&parts.headers, route)).await
         {
             return pages::unauthorized(&parts.headers, &user.realm);
         }

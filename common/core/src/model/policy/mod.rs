@@ -4,6 +4,7 @@
 //! `table` declares each label once. Validation, warnings, the decision whether a change needs new
 //! tasks, and `docs/reference/labels.md` all follow from it.
 
+mod backend_url;
 mod parse;
 mod replication;
 mod rollout;
@@ -12,6 +13,7 @@ mod table;
 mod tests;
 mod unenforced;
 
+pub use backend_url::BackendUrl;
 pub use parse::{
     Balance, CustomMetric, FileAccess, ReadyWhen, RestartPolicy, ServiceAccess, duration_ms,
 };

@@ -383,6 +383,20 @@ pub(super) fn addresses(text: &str) -> Parsed<Vec<Ipv4Addr>> {
     text.split(',').map(address).collect()
 }
 
+pub(super) fn is_https(text: &str) -> Parsed<bool> {
+    one_of(&normalized(text), &[("http", false), ("https", true)])
+}
+
+/// Accepts the output of `openssl x509 -fingerprint`, and returns lowercase hexadecimal digits.
+pub(super) fn fingerprints(text: &str) -> Parsed<Vec<String>> {
+    let fingerprint = |item: &str| {
+        let digits = normalized(item).replace(':', "");
+        let is_valid = digits.len() == 64 && digits.chars().all(|c| c.is_ascii_hexdigit());
+        is_valid.then_some(digits).ok_or_else(|| format!("'{item}' is not a SHA-256 fingerprint"))
+    };
+    text.split(',').map(fingerprint).collect()
+}
+
 pub(super) fn check_networks(text: &str) -> Parsed<()> {
     text.split_whitespace().find(|entry| Cidr::parse(entry).is_none()).map_or(Ok(()), |entry| {
         Err(format!(

@@ -4,7 +4,7 @@ use super::parse::{
     self, Balance, CustomMetric, FileAccess, ReadyWhen, RestartPolicy, ServiceAccess, duration_ms,
 };
 use super::rollout::{CanarySize, canary_size};
-use super::{AppPolicy, Label, LabelTopic, OnInvalid, replication};
+use super::{AppPolicy, BackendUrl, Label, LabelTopic, OnInvalid, replication};
 use crate::model::Schedule;
 use crate::model::{DeviceRequest, Replication, device_requests};
 use crate::replay::{
@@ -231,6 +231,11 @@ labels! {
         LABEL_CERTIFICATE = "BRAMBLE_CERTIFICATE", "The name of a secret";
         certificate() -> Option<&'a str> = parse::text, Warn, in_place(ROUTING_LABELS);
 
+        /// Trusts these certificates of the [other hosts](../guides/http.md#route-to-another-host) to which the app's
+        /// routes lead, even if they are self-signed or have another name.
+        "BRAMBLE_BACKEND_FINGERPRINTS", "Comma-separated SHA-256 fingerprints";
+        backend_fingerprints() -> Vec<String> = parse::fingerprints, Reject, NEW_TASKS;
+
         /// Sets how long a request to a route may [make no progress](http.md#timeouts)
         /// before its response starts.
         "BRAMBLE_HTTP_TIMEOUT", "`1s` to `7d`; default `60s`";
@@ -277,10 +282,10 @@ labels! {
         "STICKY", "`true`";
         is_sticky() -> bool = parse::route_boolean, Warn, in_place(ROUTING_LABELS);
 
-        /// Requires basic authentication. Create the hash with `openssl passwd -6`; a hash other than
-        /// SHA-256 or SHA-512 rejects every client. Also restricts the service port to the cluster,
+        /// Requires basic authentication. Create an entry with `htpasswd -nB USER`. A hash other than
+        /// bcrypt, SHA-256 or SHA-512 admits nobody. Also restricts the service port to the cluster,
         /// unless `BRAMBLE_SERVICE` is set to `network`.
-        "AUTH", "`REALM:USER:HASH`";
+        "AUTH", "`REALM:USER:HASH`, and `,USER:HASH` for each further user";
         credentials() -> Option<&'a str> = parse::text, Warn, in_place(ROUTING_LABELS);
 
         /// Asks this [authentication server](../guides/http.md#forward-authentication) whether to admit each
@@ -292,6 +297,19 @@ labels! {
         /// `Remote-Groups`, `Remote-Email` and `Remote-Name`.
         "FORWARD_AUTH_HEADERS", "Comma-separated names";
         forward_auth_headers() -> Vec<&'a str> = parse::comma_list, Warn, in_place(DOCKER_LIFECYCLE);
+
+        /// Applies these [middlewares of the cluster](../guides/http.md#shared-middlewares). The route is disabled while
+        /// one is not defined. Also restricts the service port to the cluster.
+        LABEL_MIDDLEWARES = "MIDDLEWARES", "Comma-separated names";
+        middlewares() -> Option<&'a str> = parse::text, Warn, in_place(ROUTING_LABELS);
+
+        /// With `https`, the proxy connects to the tasks with TLS, and accepts any certificate.
+        "BACKEND_SCHEME", "`http` (default), `https`";
+        has_tls_backend() -> bool = parse::is_https, Reject, in_place(ROUTING_LABELS);
+
+        /// Sends the requests to [another host](../guides/http.md#route-to-another-host) while the app runs.
+        "BACKEND_URL", "Such as `https://192.168.1.5:5001`";
+        backend_url() -> Option<BackendUrl> = BackendUrl::parse, Reject, in_place(ROUTING_LABELS);
 
         /// Allows only these clients. The list also applies to the service port, which the cluster
         /// itself can always use.

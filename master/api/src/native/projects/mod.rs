@@ -64,6 +64,7 @@ pub(super) fn views(state: &State) -> Projects {
         state.apps.iter().map(|(id, record)| (id.to_string(), inherited_defaults(state, record)));
     Projects {
         supported: true,
+        middlewares: state.middlewares.keys().cloned().collect(),
         inherited: inherited.filter(|(_, defaults)| !defaults.is_empty()).collect(),
         projects: projects.collect(),
         bases: groups.iter().map(|id| (name_of(id).into(), state.project_basis(id))).collect(),
