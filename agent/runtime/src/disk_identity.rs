@@ -3,13 +3,17 @@
 
 use bramble_core::model::DiskStamp;
 use bramble_storage::write_private;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::time::Instant;
 
 const FILE: &str = "disk.json";
+/// An image of a running node is recognised as older after this time.
+const STAMP_LIFETIME: Duration = Duration::from_hours(24);
 /// The entries of the agent's directory that describe the disk, and not the node.
 const KEPT_ENTRIES: [&str; 2] = [crate::host_access::FILE, crate::volumes::MOUNT_POINTS_DIR];
 
@@ -21,12 +25,16 @@ struct Stored {
     is_reported: bool,
 }
 
-/// One start of an agent on a disk. All methods block.
+/// The disk of a running agent. All methods block.
 #[derive(Clone, Debug)]
 pub struct DiskIdentity {
     file: PathBuf,
-    stored: Stored,
-    is_reported: Arc<AtomicBool>,
+    /// The contents of the file, and when the stamp was made. It is locked during writes.
+    current: Arc<Mutex<(Stored, Instant)>>,
+}
+
+fn next(stamp: DiskStamp) -> DiskStamp {
+    DiskStamp { starts: stamp.starts + 1, nonce: rand::random(), parent: stamp.nonce, ..stamp }
 }
 
 fn read(file: &Path) -> Option<Stored> {
@@ -46,12 +54,7 @@ impl DiskIdentity {
         let file = data_dir.join(FILE);
         let stamp = match read(&file).filter(|earlier| earlier.cluster == cluster) {
             Some(Stored { stamp, is_reported: false, .. }) => stamp,
-            Some(Stored { stamp, .. }) => DiskStamp {
-                starts: stamp.starts + 1,
-                nonce: rand::random(),
-                parent: stamp.nonce,
-                ..stamp
-            },
+            Some(Stored { stamp, .. }) => next(stamp),
             None => DiskStamp {
                 id: hex::encode(rand::random::<[u8; 16]>()),
                 starts: 0,
@@ -61,22 +64,35 @@ impl DiskIdentity {
         };
         let stored = Stored { cluster: cluster.into(), stamp, is_reported: false };
         write(&file, &stored)?;
-        Ok(Self { file, stored, is_reported: Arc::default() })
+        Ok(Self { file, current: Arc::new(Mutex::new((stored, Instant::now()))) })
     }
 
-    pub fn stamp(&self) -> &DiskStamp {
-        &self.stored.stamp
+    pub fn stamp(&self) -> DiskStamp {
+        self.current.lock().0.stamp.clone()
     }
 
     /// Records that a leader has received the stamp.
     pub fn mark_reported(&self) {
-        if self.is_reported.swap(true, Ordering::Relaxed) {
-            return;
-        }
-        if let Err(error) = write(&self.file, &Stored { is_reported: true, ..self.stored.clone() })
+        let stored = &mut self.current.lock().0;
+        if !std::mem::replace(&mut stored.is_reported, true)
+            && let Err(error) = write(&self.file, stored)
         {
             tracing::warn!(%error, "failed to store the identity of the disk");
         }
+    }
+
+    pub(crate) fn renewal_due(&self) -> Instant {
+        self.current.lock().1 + STAMP_LIFETIME
+    }
+
+    /// Stores the next stamp, which the caller reports at once.
+    pub(crate) fn renew(&self) -> io::Result<DiskStamp> {
+        let mut current = self.current.lock();
+        let (stamp, cluster) = (next(current.0.stamp.clone()), current.0.cluster.clone());
+        let stored = Stored { cluster, stamp: stamp.clone(), is_reported: true };
+        write(&self.file, &stored)?;
+        *current = (stored, Instant::now());
+        Ok(stamp)
     }
 }
 
@@ -119,7 +135,7 @@ mod tests {
     fn reported_start(directory: &Path) -> DiskStamp {
         let identity = DiskIdentity::start(directory, "home").unwrap();
         identity.mark_reported();
-        identity.stamp().clone()
+        identity.stamp()
     }
 
     #[test]
@@ -135,6 +151,17 @@ mod tests {
         }
         let fork = reported_start(image.path());
         assert!(!reported_start(disk.path()).continues(&fork));
+    }
+
+    #[test]
+    fn an_image_of_a_running_node_is_older_after_a_renewal() {
+        let [disk, image] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let running = DiskIdentity::start(disk.path(), "home").unwrap();
+        running.mark_reported();
+        std::fs::copy(disk.path().join(FILE), image.path().join(FILE)).unwrap();
+        let renewed = running.renew().unwrap();
+        assert!(reported_start(image.path()).is_older_image_of(&renewed));
+        assert!(reported_start(disk.path()).continues(&renewed));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! unacknowledged. Reconnects while no master is reachable, without blocking the rest of the agent.
 
 mod address;
+mod disk_stamps;
 mod messages;
 mod rejections;
 #[cfg(feature = "simulation")]
@@ -353,6 +354,7 @@ async fn session(
         gateway,
         reach: detect_address,
         volumes: Some(&streams.volumes),
+        disk: disk.as_ref(),
     };
     let logins_changed = async {
         while streams.images.registry_logins() == agent.registry_logins {

@@ -78,6 +78,8 @@ pub enum ToMaster {
     Resync,
     /// The agent has stored its certificate from this CA.
     Renewed { ca: Vec<u8> },
+    /// The disk has a new stamp. A leader of the previous release ends the session, and the next hello has the stamp.
+    Disk(bramble_core::model::DiskStamp),
     /// The data of these volumes has been removed.
     VolumesRemoved(Vec<VolumeId>),
     /// Sent only after [`ToAgent::Volumes`].

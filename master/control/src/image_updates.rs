@@ -109,10 +109,13 @@ pub async fn resolve_all(
 
 async fn resolve(leader: &Leader, image: String, policy: PullPolicy) -> ResolvedImage {
     let connected = leader.streams.trusted();
-    let (agents, known, is_loaded) = leader.store.read(|state| {
+    let (mut agents, known, is_loaded) = leader.store.read(|state| {
         let known = state.pulled_digest(&image).map(|digest| pinned_reference(&image, digest));
         (likely_holders(state, &image, connected), known, !state.image_digests(&image).is_empty())
     });
+    // Without a registry, only a node that has the image can describe it.
+    let name = qualified_name(&image);
+    agents.sort_by_cached_key(|id| !leader.leader_state.images.is_on(id, &name));
     let refresh = policy != PullPolicy::Missing && !is_loaded;
     let reference = known.clone().filter(|_| !refresh).unwrap_or_else(|| image.clone());
     let login =

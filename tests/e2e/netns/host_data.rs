@@ -75,7 +75,7 @@ fn a_host_path_is_forecast_backed_up_and_awaited_like_a_volume() {
     on_node("mount -t tmpfs disk $1");
     master.succeeds(&["restart", "shop/db", "--wait"]);
     master.succeeds(&["stop", "shop/db", "--wait"]);
-    on_node("umount $1");
+    on_node("umount $1; touch $1/.keep");
     master.api("PUT", "/v2/apps/shop/db", Some(r#"{"instances": 1}"#)).expect(200);
     master.doctor_reports("/data, which is missing");
     let failure =

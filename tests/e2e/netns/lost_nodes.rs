@@ -192,7 +192,7 @@ pub fn while_off(cluster: &mut Cluster, host: usize, script: &str) {
     cluster.lab.power_on(host);
 }
 
-const SAVE_DISK: &str = "cp -a $1 card";
+pub const SAVE_DISK: &str = "cp -a $1 card";
 pub const REVERT_DISK: &str = "rm -r $1/* && cp -a card/. $1";
 
 /// Saves the disk of host 1 while its volume has "old", and then replicates "new".

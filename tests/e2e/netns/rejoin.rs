@@ -1,11 +1,13 @@
 //! Nodes that rejoin with their disks, and the access that waits after a restore.
 
 use crate::netns::cluster::{Cluster, hosts, sleep_app};
+use crate::netns::lost_nodes::{REVERT_DISK, SAVE_DISK, while_off};
 use crate::scenarios::compose_files::project;
 use crate::scenarios::full_backup::text;
 use crate::scenarios::local_paths::compose;
+use crate::scenarios::volumes::sh;
 use bramble_tests::lab::Host;
-use bramble_tests::{BusyboxImage, e2e, eventually, succeed};
+use bramble_tests::{BusyboxImage, e2e, eventually, succeed, volume_app};
 use nix::sys::signal::Signal;
 
 const PROJECT: &str = "
@@ -51,6 +53,41 @@ fn a_node_that_rejoins_with_its_disk_needs_no_command() {
         master.succeeds(&["backup", "create", "--all", text(&saved), "--unencrypted", "--pause"]);
     assert!(report.contains("/config") && !report.contains("that are down"), "{report}");
     assert!(master.succeeds(&["node", "what-if", &name]).contains("/config has a backup"));
+}
+
+#[e2e(seconds = 45, slots = 2)]
+fn an_older_image_never_stands_in_for_its_disk() {
+    let mut cluster = Cluster::form(1, 1);
+    let mut app = volume_app("db", "rows", "exec sleep 1000");
+    app["constraints"] = serde_json::json!([["hostname", "IS", "agent1"]]);
+    cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
+    let master = cluster.lab.node(0);
+    master.shell("db", "echo old > data/file; sync data/file data");
+    let saved = master.root().join("saved");
+    while_off(&mut cluster, 1, SAVE_DISK);
+    let master = cluster.lab.node(0);
+    master.shell("db", "echo new > data/file; sync data/file");
+    master.succeeds(&["backup", "create", "--all", text(&saved), "--unencrypted", "--live"]);
+
+    while_off(&mut cluster, 1, &format!("cp -a $1 current && {REVERT_DISK}"));
+    cluster.lab.node(0).doctor_reports("an older image of its disk");
+    assert!(!cluster.lab.node(0).succeeds(&["why", "db"]).contains("remove the constraint"));
+    while_off(&mut cluster, 1, &REVERT_DISK.replace("card", "current"));
+    assert_eq!(cluster.lab.node(0).shell("db", "cat data/file"), "new\n");
+
+    // With a new identity, the image is a replacement like any other.
+    cluster.lab.power_off(1);
+    cluster.lab.boot(1);
+    let (node, token) = (cluster.lab.node(1), cluster.token());
+    sh(node.root(), &format!("set -- {}; {REVERT_DISK}", node.data_dir().display()));
+    node.offline(&["reset-identity", "--yes"]);
+    cluster.lab.node_mut(1).spawn_with(&["--token", &token]);
+    let master = cluster.lab.node(0);
+    master.doctor_reports("not its current disk");
+    eventually("the replacement", || {
+        master.bramble(&["node", "replace", "agent1", "--yes"]).status.success().then_some(())
+    });
+    assert_eq!(master.shell("db", "cat data/file"), "new\n");
 }
 
 #[e2e(seconds = 40, slots = 2)]

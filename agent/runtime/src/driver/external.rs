@@ -7,7 +7,7 @@ use super::{ContainerDriver, image_failure};
 use crate::disk_bound;
 use crate::reconciler::{Progress, TerminalStatus};
 use crate::runtime::ExternalMount;
-use crate::volumes::copy_files;
+use crate::volumes::{MountPoints, copy_files};
 use bramble_core::model::{
     Assignment, ExternalSource, FILE_VOLUME_ENTRY, FILE_VOLUME_SUFFIX, FILES_IMAGE_ENTRY,
     NetworkShare, ShareProtocol, TaskSpec, Volume, VolumeMode, is_system_path,
@@ -75,7 +75,12 @@ pub(super) async fn wait_for_paths(
     let mount_points = &driver.volumes.mount_points;
     for path in &spec.required_paths {
         let mut is_reported = false;
-        while disk_bound::call(|| !Path::new(path).exists() || mount_points.lacks_disk(path)) {
+        let is_written = spec.volumes.iter().any(|volume| {
+            matches!(volume, Volume::Host { host_path, mode: VolumeMode::ReadWrite, .. }
+                if Path::new(host_path) == Path::new(path))
+        });
+        let is_unmounted = if is_written { MountPoints::lacks_disk } else { MountPoints::is_bare };
+        while disk_bound::call(|| !Path::new(path).exists() || is_unmounted(mount_points, path)) {
             if !std::mem::replace(&mut is_reported, true) {
                 progress(missing_path_message(path));
             }

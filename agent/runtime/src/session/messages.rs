@@ -4,6 +4,7 @@ use super::SessionError;
 use super::status_reporter::StatusReporter;
 use super::volume_reporter::VolumeReporter;
 use crate::clock::uptime_ms;
+use crate::disk_identity::DiskIdentity;
 use crate::gateway::Gateway;
 use crate::hardware::Hardware;
 use crate::host_access::HostAccess;
@@ -38,7 +39,7 @@ pub(super) async fn handshake(
     agent: &Agent,
     (incarnation, gateway): (u64, Option<&Gateway>),
     generation: u64,
-    (start, disk): (Option<NodeStart>, Option<&DiskStamp>),
+    (start, disk): (Option<NodeStart>, Option<DiskStamp>),
     send: &mut (impl AsyncWrite + Unpin),
     receive: &mut (impl AsyncRead + Unpin),
 ) -> Result<(), SessionError> {
@@ -50,7 +51,7 @@ pub(super) async fn handshake(
         table: gateway.and_then(Gateway::table_digest),
         generation,
         start,
-        disk: disk.cloned(),
+        disk,
     };
     write_frame(send, &hello).await?;
     let response = tokio::time::timeout(HANDSHAKE_TIMEOUT, read_frame(receive));
@@ -84,6 +85,8 @@ pub(super) struct MessageContext<'a> {
     pub reach: Option<DetectAddress<'a>>,
     /// `None` in tests.
     pub volumes: Option<&'a Volumes>,
+    /// `None` if the identity could not be stored.
+    pub disk: Option<&'a DiskIdentity>,
 }
 
 /// Detects this node's current advertised address, given the previous result.
@@ -114,6 +117,7 @@ pub(super) async fn exchange_messages(
     // Messages that are unhandled when the stream closes are sent again in the next session.
     tokio::select! {
         biased;
+        error = super::disk_stamps::renew(context, replies.clone()) => Err(error),
         result = receive_loop(context, messages, replies, volumes_assigned) => result,
         result = read_ahead(context, receive, ahead) => result,
         result = send_loop(agent, context, send, unsent_replies, volume_reporter) => result,

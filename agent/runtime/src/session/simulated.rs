@@ -36,6 +36,7 @@ pub async fn run_session(
     let images = Exchange::default();
     let (_, hardware) = watch::channel(Arc::<Hardware>::default());
     let context = messages::MessageContext {
+        disk,
         reconciling,
         directory,
         images: &images,

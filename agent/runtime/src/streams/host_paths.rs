@@ -40,7 +40,7 @@ impl Streams {
             return Ok(write_frame(send, &StreamReply::Failed(self.refusal())).await?);
         }
         if disk_bound::call(|| self.volumes.mount_points.lacks_disk(path)) {
-            let reason = format!("{path} is empty, because its disk is not mounted");
+            let reason = format!("{path} lacks its data, because its disk is not mounted");
             return Ok(write_frame(send, &StreamReply::Failed(reason)).await?);
         }
         let (paths, path) = (self.volumes.host_paths(), resolve(path.as_ref()));

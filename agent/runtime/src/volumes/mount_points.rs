@@ -1,5 +1,5 @@
 //! Remembers which host paths were mount points when a task used them. Without its disk, such a
-//! path still exists, as an empty directory.
+//! path still exists, as a directory on another one.
 
 use super::PathReplacement;
 use crate::host_access::resolve;
@@ -39,11 +39,13 @@ impl MountPoints {
         let _absent = std::fs::remove_file(self.marker(path));
     }
 
-    /// Whether the path is empty because its disk is not mounted.
+    /// Whether the path's disk is not mounted. Files below the mount point are not the app's data.
     pub(crate) fn lacks_disk(&self, path: &str) -> bool {
-        self.marker(path).exists() && {
-            let found = PathReplacement::of(resolve(path.as_ref()));
-            !found.is_mount_point && found.is_vacant()
-        }
+        self.marker(path).exists() && !PathReplacement::of(resolve(path.as_ref())).is_mount_point
+    }
+
+    /// Like [`Self::lacks_disk`], for a path that is no item. Nothing can give it up, so any file ends the wait.
+    pub(crate) fn is_bare(&self, path: &str) -> bool {
+        self.lacks_disk(path) && PathReplacement::of(resolve(path.as_ref())).is_vacant()
     }
 }

@@ -150,7 +150,7 @@ pub(super) fn missing_paths(state: &State) -> impl Iterator<Item = Alert> {
 fn namesake_remedy(state: &State, offers: &[Offer], path: &HostDirectory) -> Option<Remedy> {
     let holder = state.item_record(&DataItem::Path(path.clone())).holder?;
     offers.iter().find(|offer| offer.agent_id == holder)?;
-    let new = state.agents_awaiting(path).next()?;
+    let new = state.agents_awaiting(path).find(|agent_id| **agent_id != holder)?;
     let purpose = "two nodes have that name, and the older one has the data. Remove the other";
     Some(Remedy::run(purpose, Operation::remove_node(new)))
 }

@@ -15,11 +15,26 @@ pub(super) fn record(state: &mut State, agent_id: &AgentId, stamp: &DiskStamp) -
     if let Some(disk) = state.disks.get_mut(agent_id) {
         disk.name = name;
         let previous = std::mem::replace(&mut disk.latest, stamp.clone());
-        let is_older = stamp.is_older_image_of(&previous);
-        return if is_older { rewind(state, agent_id) } else { Vec::new() };
+        if !stamp.is_older_image_of(&previous) && !stamp.returns_to(disk.displaced.as_ref()) {
+            return Vec::new();
+        }
+        let has_returned = stamp.returns_to(disk.displaced.as_ref());
+        disk.displaced = if has_returned { None } else { disk.displaced.take().or(Some(previous)) };
+        let waiting = items_in(state, agent_id, ItemState::Stale);
+        // Items that have continued on the older image are newer there.
+        let stale = items_in(state, agent_id, ItemState::Present);
+        let events = stale
+            .iter()
+            .flat_map(|item| items::stop_users(state, item, ItemEvent::Rewind))
+            .collect();
+        if has_returned {
+            waiting.iter().for_each(|item| items::resume(state, item));
+        }
+        return events;
     }
     let (first, latest) = (stamp.clone(), stamp.clone());
-    let disk = DiskRecord { name: name.clone(), first, latest, volumes: BTreeMap::new() };
+    let disk =
+        DiskRecord { name: name.clone(), first, latest, displaced: None, volumes: BTreeMap::new() };
     state.disks.insert(agent_id.clone(), disk);
     // Under another name, it is more likely a clone whose original is switched off.
     match state.predecessor_named(agent_id, &name).cloned() {
@@ -28,19 +43,20 @@ pub(super) fn record(state: &mut State, agent_id: &AgentId, stamp: &DiskStamp) -
     }
 }
 
-/// Stops the apps of the items that have no replica to compare with.
-fn rewind(state: &mut State, agent_id: &AgentId) -> Vec<Event> {
+/// Returns an agent's items in one state that have no replica to compare with.
+fn items_in(state: &State, agent_id: &AgentId, wanted: ItemState) -> Vec<DataItem> {
     let volumes = state.volumes.values().filter(|volume| {
         volume.node.as_ref() == Some(agent_id)
-            && volume.state == ItemState::Present
+            && volume.state == wanted
             && volume.active_replicas().next().is_none()
     });
-    let paths = state.path_records().filter(|(_, record)| record.is_present_on(agent_id));
-    let stale: Vec<DataItem> = volumes
+    let paths = state
+        .path_records()
+        .filter(|(_, record)| record.holder.as_ref() == Some(agent_id) && record.state == wanted);
+    volumes
         .map(|volume| DataItem::Volume(volume.name.clone()))
         .chain(paths.map(|(directory, _)| DataItem::Path(directory.clone())))
-        .collect();
-    stale.iter().flat_map(|item| items::stop_users(state, item, ItemEvent::Rewind)).collect()
+        .collect()
 }
 
 /// Gives `new` everything that `old` had on their common disk, and removes `old`. Epochs stay the same, so that a

@@ -106,6 +106,18 @@ pub(super) fn stop_users(state: &mut State, item: &DataItem, event: ItemEvent) -
 pub(super) fn release(state: &mut State, item: &DataItem) {
     if let Some(record) = state.backup_items.get_mut(item) {
         record.apply(ItemEvent::Detach);
+    }
+    end_wait(state, item);
+}
+
+/// Lets tasks use an item whose own data is back. A restore would replace that with older data.
+pub(super) fn resume(state: &mut State, item: &DataItem) {
+    state.restores.remove(item);
+    end_wait(state, item);
+}
+
+fn end_wait(state: &mut State, item: &DataItem) {
+    if let Some(record) = state.backup_items.get_mut(item) {
         record.apply(ItemEvent::Release);
     }
     if let DataItem::Volume(name) = item

@@ -94,7 +94,8 @@ pub fn promotion_before_removal(
     id: &VolumeId,
 ) -> Option<VolumeChange> {
     let volume = state.volumes.get(id).filter(|volume| volume.node.as_ref() == Some(node))?;
-    let copy = *substitutes(reports, id, volume).first()?;
+    let mut copies = substitutes(reports, id, volume).into_iter();
+    let copy = copies.find(|copy| !state.has_older_image_of(copy.agent_id, node))?;
     // The removal itself then promotes that replica.
     if copy.better_absent_replica(state, id, volume, reports).is_some() {
         return None;

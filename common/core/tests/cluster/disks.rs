@@ -147,4 +147,9 @@ fn an_older_image_stops_the_apps_of_its_items() {
     start_disk(&mut cluster, &node, "disk", 3);
     assert_eq!(waiting(&cluster), 2);
     assert_ne!(cluster.instances("/db")[0].goal, Goal::Running);
+    start_disk(&mut cluster, &node, "disk", 4);
+    assert_eq!(waiting(&cluster), 2);
+    // The current disk is put back.
+    start_disk(&mut cluster, &node, "disk", 7);
+    assert_eq!(waiting(&cluster), 0);
 }

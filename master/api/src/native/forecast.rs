@@ -88,7 +88,7 @@ pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView
 fn reason(state: &State, app: &App, agent: &AgentId, reason: &Reason) -> ReasonView {
     let (missing, steps) = match reason {
         Reason::InsufficientPorts { missing, .. } => held_port(state, agent, missing),
-        Reason::UnfulfilledConstraint { .. } => absent_pin(state, app),
+        Reason::UnfulfilledConstraint { .. } => pinned_with_data(state, app),
         _ => None,
     }
     .unwrap_or_else(|| (reason.describe(), reason.remedy()));
@@ -104,7 +104,7 @@ fn reason(state: &State, app: &App, agent: &AgentId, reason: &Reason) -> ReasonV
 }
 
 /// Describes the wait of an app for the node that has its data. Removing the pin would leave that data behind.
-fn absent_pin(state: &State, app: &App) -> Option<(String, Remedy)> {
+fn pinned_with_data(state: &State, app: &App) -> Option<(String, Remedy)> {
     let node = app.confined_node()?;
     let has_data =
         app.has_local_data() || app.host_data_paths().chain(app.bound_paths()).next().is_some();
@@ -112,9 +112,14 @@ fn absent_pin(state: &State, app: &App) -> Option<(String, Remedy)> {
         Some(agent) => !agent.reachable,
         None => state.removed.values().any(|removed| removed.name == node),
     };
-    let replace = bramble_core::remedy::Operation::replace_node(&node);
-    let remedy = Remedy::outside(format!("start {node}")).and_run("if it is lost", replace);
-    (has_data && is_absent)
+    let remedy = if is_absent {
+        let replace = bramble_core::remedy::Operation::replace_node(&node);
+        Remedy::outside(format!("start {node}")).and_run("if it is lost", replace)
+    } else {
+        Remedy::outside(format!("see the reason for {node}"))
+    };
+    let is_waiting = is_absent || !state.volume_conflicts(app, None).is_empty();
+    (has_data && is_waiting)
         .then(|| (format!("the app is pinned to {node}, which has its data"), remedy))
 }
 

@@ -154,6 +154,13 @@ async fn handle_frame(
                 ToAgent::Holders { request_id, holders, puller }.into(),
             )));
         }
+        ToMaster::Disk(stamp) => {
+            // The first record comes from a hello, once the cluster and the agent may have one.
+            if dispatcher.store.read(|state| state.disks.contains_key(agent_id)) {
+                let agent_id = agent_id.clone();
+                dispatcher.propose.propose(Command::RecordDisk { agent_id, stamp }).await?;
+            }
+        }
         ToMaster::Renewed { ca } => dispatcher.confirm_ca(agent_id, ca).await?,
         ToMaster::Resync => return Ok(Some(Outbound::Resync)),
     }

@@ -73,6 +73,7 @@ impl<'a> AgentRights<'a> {
         match message {
             // These name no object, and apply to the session's agent.
             ToMaster::Hello { .. }
+            | ToMaster::Disk(_)
             | ToMaster::TableApplied(_)
             | ToMaster::Resync
             | ToMaster::Renewed { ca: _ }

@@ -66,6 +66,12 @@ impl ImageLocations {
         lookups.push_back((digest.into(), agent_id.clone()));
     }
 
+    /// Whether an agent has the image with this normalised reference.
+    pub fn is_on(&self, agent_id: &AgentId, reference: &str) -> bool {
+        let held = self.held();
+        held.get(agent_id).is_some_and(|all| all.iter().any(|image| image.reference == reference))
+    }
+
     pub fn holdings(&self) -> Holdings {
         let mut holdings = Holdings::default();
         for (agent_id, images) in &*self.held() {

@@ -142,7 +142,7 @@ fn routes_reach_every_kind_of_backend_behind_shared_middlewares() {
     let labels = serde_json::json!({"labels": app["labels"]}).to_string();
     lab.cluster.write(&[0], "PUT", "/v2/apps/shop/hub", &labels);
     lab.get("hub", "", "404 Not Found");
-    node.doctor_reports("its middleware gone is not defined");
+    assert!(node.doctor().1.contains("its middleware gone is not defined"));
 }
 
 #[e2e(full, slots = 2, seconds = 40)]

@@ -142,6 +142,7 @@ async fn session(
         ToMaster::TableApplied(u64::MAX),
         ToMaster::Renew { requested_ms: 0 },
         ToMaster::Renewed { ca: Vec::new() },
+        ToMaster::Disk(<_>::default()),
         ToMaster::Resync,
     ] {
         write_frame(&mut send, &message).await.unwrap();

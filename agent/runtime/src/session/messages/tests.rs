@@ -52,6 +52,7 @@ impl Leader {
             let directory = Directory::default();
             let (base_record, (_, hardware)) = (record(), watch::channel(Arc::default()));
             let context = MessageContext {
+                disk: None,
                 volumes: None,
                 reconciling: &reconciling,
                 directory: &directory,

@@ -5,11 +5,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Identifies a disk, and one start of an agent on it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskStamp {
     /// Random. Whoever knows it can claim the disk's place, so the API never shows it.
     pub id: String,
-    /// Counts the starts that have reached a leader.
+    /// Counts the starts that have reached a leader. Each day on which an agent runs tasks counts as one.
     pub starts: u64,
     /// Random for each start. It tells apart two images of a disk that have counted equally far.
     pub nonce: u64,
@@ -30,6 +30,12 @@ impl DiskStamp {
             }
     }
 
+    /// Whether this is the very next start of the disk that an older image has displaced. After more starts, the
+    /// image could have counted as far.
+    pub fn returns_to(&self, displaced: Option<&Self>) -> bool {
+        displaced.is_some_and(|it| self.continues(it) && self.starts <= it.starts.saturating_add(1))
+    }
+
     pub fn is_older_image_of(&self, other: &Self) -> bool {
         self.id == other.id && !self.continues(other)
     }
@@ -43,6 +49,9 @@ pub struct DiskRecord {
     /// The stamp with which the agent joined.
     pub first: DiskStamp,
     pub latest: DiskStamp,
+    /// The stamp that the disk had before an older image took its place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub displaced: Option<DiskStamp>,
     /// The volumes that have left with the agent, by the IDs of the records that wait for them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<VolumeId, DepartedVolume>,
