@@ -4,6 +4,7 @@ import functools
 import json
 import os
 import pathlib
+import secrets
 import subprocess
 import sys
 import tempfile
@@ -123,7 +124,9 @@ def check_stop(client: Client) -> None:
     """An init process forwards the stop signal, and a task that ignores it gets no grace period."""
     cases = (("/init", "trap 'echo bye; exit' QUIT; echo ready; sleep 3600 & wait", "true", "ready\nbye\n"),
              ("/no-handler", "echo ready; exec sleep 3600", "false", "ready\n"))
-    for name, command, init, output in cases:
+    for prefix, command, init, output in cases:
+        # `logs` also shows the tasks of a removed app with the same name.
+        name = f"{prefix}-{secrets.token_hex(4)}"
         # The grace period outlasts the wait for the stop.
         definition = app(name, cmd=command, taskKillGracePeriodSeconds=3600)
         # Docker parameters exclude `pullConfig`, so the node must already have the image.
