@@ -67,10 +67,7 @@ fn replace(is_removed_first: bool) {
     if is_removed_first {
         master.succeeds(&["node", "rm", &old, "--yes"]);
         let report = master.doctor_reports("waits for its data from a backup");
-        assert!(
-            !report.contains("restore --volume"),
-            "its app is pinned to the removed node: {report}"
-        );
+        assert!(!report.contains("restore it:"), "its app is pinned to the removed node: {report}");
     }
     assert!(
         master.fails(&["node", "replace", &old, &new]).contains("shop_plain returns to its backup")
