@@ -30,6 +30,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rand::RngExt;
 use rejections::RejectingMasters;
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,6 +52,8 @@ const STAGGER: Duration = Duration::from_millis(100);
 /// Additional head start of a master that has just been elected. All agents connect to it at once, so it may be slow
 /// to respond, and each handshake with another master would be wasted.
 const NEW_LEADER_HEAD_START: Duration = Duration::from_secs(2);
+/// Interval at which new and failed addresses are dialed while an earlier dial is still waiting.
+const REDIAL_WHILE_WAITING: Duration = Duration::from_secs(1);
 /// Codes with which the agent closes a connection.
 const CLOSE_LEAVING: u32 = 0;
 const CLOSE_FAILED: u32 = 1;
@@ -237,16 +240,35 @@ async fn dial(
     masters.sort_by_key(|(id, _)| {
         (rejecting.contains(id.as_ref()), preferred.is_some() && id.as_ref() != preferred)
     });
-    let dials = masters.into_iter().enumerate().map(|(index, (id, address))| async move {
+    let connect = |expected: Option<NodeId>, address: SocketAddr, delay: Duration| async move {
+        tokio::time::sleep(delay).await;
+        (address, endpoint.connect(address, Alpn::Agent, expected.as_ref()).await)
+    };
+    let mut waiting: HashSet<SocketAddr> = masters.iter().map(|(_, address)| *address).collect();
+    let dials = masters.into_iter().enumerate().map(|(index, (id, address))| {
         // Accept any master, even if it has taken over another master's address.
-        let expected = id.as_ref().filter(|id| preferred == Some(*id));
+        let expected = id.filter(|id| preferred == Some(id));
         let stagger = STAGGER * u32::try_from(index).unwrap_or(u32::MAX);
-        tokio::time::sleep(if expected.is_some() { stagger } else { stagger + head_start }).await;
-        endpoint.connect(address, Alpn::Agent, expected).await
+        let delay = if expected.is_some() { stagger } else { stagger + head_start };
+        connect(expected, address, delay)
     });
-    let mut dials: FuturesUnordered<_> = dials.collect();
+    let (mut dials, mut redials) = (FuturesUnordered::from_iter(dials), FuturesUnordered::new());
     let mut last_error = SessionError::NoKnownMaster;
-    while let Some(dialled) = dials.next().await {
+    while !dials.is_empty() {
+        let (address, dialled) = tokio::select! {
+            Some(result) = dials.next() => result,
+            Some(result) = redials.next() => result,
+            // The timeout of a dead master would use up most of a lease.
+            () = tokio::time::sleep(REDIAL_WHILE_WAITING) => {
+                for (_, address) in directory.masters() {
+                    if waiting.insert(address) {
+                        redials.push(connect(None, address, Duration::ZERO));
+                    }
+                }
+                continue;
+            }
+        };
+        waiting.remove(&address);
         match dialled {
             Ok(link) => return Ok(link),
             Err(error) => last_error = SessionError::Dial(error),
