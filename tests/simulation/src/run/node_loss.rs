@@ -65,6 +65,12 @@ impl Run {
         let node = MASTERS + (seed % AGENTS as u64) as usize;
         self.world.client.is_paused = true;
         self.remove_crashing_apps()?;
+        // The user would end a drain after the prediction.
+        self.until(LIVENESS_TIMEOUT, "no agent is drained", |world| {
+            world
+                .leader()
+                .is_some_and(|leader| leader.store.read(|state| state.draining.is_empty()))
+        })?;
         self.until(LIVENESS_TIMEOUT, "all agents make offers", |world| {
             world
                 .leader()
