@@ -94,6 +94,7 @@ pub struct Volume {
 #[serde(default, rename_all = "camelCase")]
 pub struct VersionInfo {
     pub last_config_change_at: String,
+    pub last_scaling_at: String,
 }
 
 /// An app's versions, newest first.

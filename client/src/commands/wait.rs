@@ -8,9 +8,12 @@ use crate::commands::launch_retries::{LaunchRetries, has_run};
 use crate::commands::stranded::{self, Stranded};
 use crate::output::{self, escape_line, print_json};
 use anyhow::{Result, bail};
+use bramble_core::alerts::AlertKind;
 use bramble_core::model::{LABEL_LIFECYCLE, LABEL_ON_UNHEALTHY, LABEL_READY_WHEN, LABEL_RESTART};
 use bramble_core::remedy::Operation;
-use bramble_protocol::native::{DeploymentView, ObstacleView, RollbackView, RolloutView};
+use bramble_protocol::native::{
+    AlertView, DeploymentView, ObstacleView, RollbackView, RolloutView,
+};
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use clap::Args;
@@ -187,7 +190,8 @@ pub(crate) async fn wait_for_deployment(
                 bail!("{app}: the deployment was rolled back or superseded");
             }
             settling |= until == Until::Settled && has_new_unchecked_tasks(status, version);
-            have_started &= (has_started(status) && (only_starts || until == Until::Started))
+            have_started &= (has_started(status, version)
+                && (only_starts || until == Until::Started))
                 || (shortfall.is_none() && status.deployments.is_empty());
             reasons.extend(shortfall);
             // A repeated stop has nothing to deploy, although the first one has not finished.
@@ -236,10 +240,14 @@ pub(crate) async fn wait_for_deployment(
     }
 }
 
-/// Returns whether all instances run the app's current configuration.
-fn has_started(app: &App) -> bool {
-    app.tasks.len() as u64 == app.instances
-        && app.tasks.iter().all(|task| task.state == "TASK_RUNNING" && is_current(app, task))
+/// Returns whether all instances run. If the deployment of `version` only starts the app, they may
+/// run the previous configuration, which they do until the current image has been pulled.
+fn has_started(app: &App, version: &str) -> bool {
+    let versions = &app.version_info;
+    let only_starts =
+        versions.last_scaling_at == version && versions.last_config_change_at != version;
+    let runs = |task: &Task| task.state == "TASK_RUNNING" && (only_starts || is_current(app, task));
+    app.tasks.len() as u64 == app.instances && app.tasks.iter().all(runs)
 }
 
 pub(crate) fn is_current(app: &App, task: &Task) -> bool {
@@ -387,13 +395,17 @@ fn new_failure<'a>(app: &'a App, version: &str) -> Option<&'a TaskFailure> {
     (at.is_some() && at >= timestamp::parse(version)).then_some(failure)
 }
 
-/// Returns the reasons why pending instances of the apps cannot be scheduled.
+/// Returns the reasons why instances of the apps cannot be scheduled, or lack a host path.
 pub(crate) async fn scheduling_failures(client: &Client, apps: &[&str]) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for app in apps {
         // A removed app has no pending instances.
         let Ok(response) = client.call(op::ExplainApp::new(app)).await else { continue };
         let why = response.with_subject("scheduling status").parse()?;
+        let is_path_missing =
+            |alert: &&AlertView| AlertKind::named(&alert.kind) == Some(AlertKind::PathMissing);
+        let missing_paths = why.alerts.iter().filter(is_path_missing);
+        all.extend(missing_paths.map(|it| format!("{}: {}; {}", why.app, it.what, it.remedy)));
         let outlook = &why.outlook;
         if why.waiting == 0 || outlook.unplaced == 0 {
             continue;
@@ -461,6 +473,18 @@ mod tests {
             (app(json!([{}]), 1, new), false),
         ] {
             assert_eq!(has_new_unchecked_tasks(&fixture(app.clone()), NEW), settling, "{app}");
+        }
+    }
+
+    #[test]
+    fn only_a_start_is_satisfied_by_the_previous_configuration() {
+        const LATER: &str = "2015-02-05T11:45:31.028Z";
+        for (scaled, deployed, expected) in
+            [(LATER, LATER, true), (NEW, NEW, false), (NEW, LATER, false)]
+        {
+            let app = json!({"instances": 1, "tasks": [{"state": "TASK_RUNNING", "version": OLD}],
+                "versionInfo": {"lastScalingAt": scaled, "lastConfigChangeAt": NEW}});
+            assert_eq!(has_started(&fixture(app), deployed), expected, "{scaled} {deployed}");
         }
     }
 

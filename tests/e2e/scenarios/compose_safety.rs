@@ -183,8 +183,9 @@ fn a_mount_without_its_source_starts_nothing() {
 
     // The disk is missing at a later start.
     std::fs::remove_dir_all(node.root().join("disk")).unwrap();
-    node.succeeds(&["restart", "shop/db"]);
-    eventually("the reason", || node.succeeds(&["why", "shop/db"]).find("does not exist"));
+    let error = node.fails(&["restart", "shop/db", "--wait"]);
+    assert!(error.contains("which is missing; mount its disk"), "{error}");
+    assert!(node.succeeds(&["why", "shop/db"]).contains("does not exist"));
     assert!(!data.exists());
 }
 
