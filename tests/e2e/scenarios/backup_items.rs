@@ -15,10 +15,10 @@ use std::path::{Path, PathBuf};
 
 const UNUSUAL_FILES: &str = r#"mknod null c 1 3 && mkfifo fifo && truncate -s 100M sparse && mkdir -m 1770 empty &&
     echo one > 'a b, ü' && ln 'a b, ü' hard && ln -s /nowhere dangling && echo two > ./-setuid && chown 70:71 . ./-setuid &&
-    chmod 4751 ./-setuid && python3 -c 'import os; [os.setxattr(p, "user.note", b"x") for p in (".", "hard")]' &&
+    chmod 4751 ./-setuid && python3 -c 'import os; [os.setxattr(p, n, b"x") for p in (".", "hard") for n in ("user.note", "trusted.note")]' &&
     touch -d 2001-02-03 . hard"#;
 const DESCRIBE: &str = r#"stat -c '%N %F %a %u:%g %t,%T %Y' . ./* && stat -c '%s %h' sparse hard && cat hard &&
-    [ $(stat -c %b sparse) -lt 9999 ] && python3 -c 'import os; print([os.getxattr(p, "user.note") for p in (".", "hard")])'"#;
+    [ $(stat -c %b sparse) -lt 9999 ] && python3 -c 'import os; print([os.getxattr(p, n) for p in (".", "hard") for n in ("user.note", "trusted.note")])'"#;
 
 /// A project with the unusual files in a bound path, a plain volume and a replicated one.
 struct Shop {

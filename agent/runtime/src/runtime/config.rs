@@ -71,6 +71,7 @@ pub fn oci_config(
         None => mounts::of_command(launch, host, task_dir)?,
     };
     let granted = capabilities(&parameters, privileged, launch, host)?;
+    let held = with_backup_capabilities(&granted, launch, host);
     let confined = !privileged && !parameters.unconfined;
     // As in Docker, programs may gain privileges through setuid bits or file capabilities (sudo,
     // ping). Command tasks may not, because they run the host's binaries and do not need to.
@@ -93,7 +94,7 @@ pub fn oci_config(
             "env": environment(launch, &parameters, hostname)?,
             "cwd": working_dir(launch, &parameters),
             "noNewPrivileges": !may_gain_privileges && !privileged,
-            "capabilities": capability_sets(&granted, confined && may_gain_privileges),
+            "capabilities": capability_sets(&held, confined && may_gain_privileges),
             "rlimits": parameters.ulimits.iter().map(rlimit).collect::<Vec<_>>(),
             "oomScoreAdj": oom_score_adj,
             "apparmorProfile": host.apparmor_profile,
@@ -233,23 +234,12 @@ fn capabilities(
     launch: &Launch,
     host: &Host,
 ) -> Result<Vec<&'static str>, ConfigError> {
-    let in_bounding_set = |name: &&str| {
-        let bit = docker::CAPABILITIES.iter().position(|c| c == name);
-        bit.is_some_and(|bit| host.capability_bound & (1 << bit) != 0)
-    };
     let adds_all = parameters.cap_add.iter().any(|c| c == "ALL");
     let mut set: Vec<&'static str> = if privileged || adds_all {
         docker::CAPABILITIES.to_vec()
     } else {
         DEFAULT_CAPABILITIES.to_vec()
     };
-    // A backup may contain device nodes. The device cgroup still keeps the task from opening them.
-    let is_loan = |volume: &bramble_core::model::Volume| {
-        matches!(volume.external_source(), Some(Ok(ExternalSource::Loan(_))))
-    };
-    if launch.assignment.spec.volumes.iter().any(is_loan) && !set.contains(&"CAP_MKNOD") {
-        set.push("CAP_MKNOD");
-    }
     let drop_all = !adds_all && parameters.cap_drop.iter().any(|c| c == "ALL");
     set.retain(|c| !drop_all && !parameters.cap_drop.iter().any(|d| d == c));
     for added in &parameters.cap_add {
@@ -265,8 +255,29 @@ fn capabilities(
         }
         set.extend(capability.filter(|c| !set.contains(c)));
     }
-    set.retain(in_bounding_set);
+    set.retain(|name| in_bounding_set(host, name));
     Ok(set)
+}
+
+fn in_bounding_set(host: &Host, name: &str) -> bool {
+    let bit = docker::CAPABILITIES.iter().position(|known| *known == name);
+    bit.is_some_and(|bit| host.capability_bound & (1 << bit) != 0)
+}
+
+/// Lets a backup task copy device nodes and `trusted.*` attributes. The device cgroup still keeps it
+/// from opening devices, and its seccomp profile has none of the system calls of `CAP_SYS_ADMIN`.
+fn with_backup_capabilities(
+    granted: &[&'static str],
+    launch: &Launch,
+    host: &Host,
+) -> Vec<&'static str> {
+    let mut sources = launch.assignment.spec.volumes.iter().filter_map(|it| it.external_source());
+    let mut held = granted.to_vec();
+    if sources.any(|source| matches!(source, Ok(ExternalSource::Loan(_)))) {
+        let is_added = |name: &&str| !granted.contains(name) && in_bounding_set(host, name);
+        held.extend(["CAP_MKNOD", "CAP_SYS_ADMIN"].into_iter().filter(is_added));
+    }
+    held
 }
 
 /// Builds capability sets with no inheritable or ambient capabilities, so a task that changes its

@@ -155,6 +155,24 @@ fn later_environments_win() {
 }
 
 #[test]
+fn a_backup_task_has_capabilities_that_do_not_widen_its_seccomp_profile() {
+    let mut launch = launch(true);
+    launch.assignment.spec.volumes = vec![Volume::External {
+        container_path: "/data".into(),
+        mode: VolumeMode::ReadWrite,
+        name: Some("loan".into()),
+        provider: Some(bramble_core::model::PROVIDER_LOAN.into()),
+        options: BTreeMap::new(),
+        size_mib: None,
+        shared: false,
+    }];
+    let held = with_backup_capabilities(&DEFAULT_CAPABILITIES, &launch, &v1_host());
+    assert_eq!(held[DEFAULT_CAPABILITIES.len()..], ["CAP_MKNOD", "CAP_SYS_ADMIN"]);
+    let granted = capabilities(&Parameters::default(), false, &launch, &v1_host());
+    assert_eq!(granted.expect("is allowed"), DEFAULT_CAPABILITIES);
+}
+
+#[test]
 fn every_container_is_confined() {
     for image in [true, false] {
         let configured = configure(&launch(image), &v1_host()).expect("configures");

@@ -115,14 +115,11 @@ pub async fn restore_directory(
 }
 
 async fn run_restore(session: &Session, snapshot: &str) -> Result<(), FullBackupError> {
-    // Older versions of restic lack these. Only a task with CAP_SYS_ADMIN could set trusted attributes.
-    const OPTIONAL: [&[&str]; 2] = [&["--sparse"], &["--exclude-xattr", "trusted.*"]];
     let help = session.run(&["restore", "--help"], OPEN_TIMEOUT).await?;
     let mut arguments = vec!["restore", "--no-lock", "--quiet", "--target", "/"];
-    for option in OPTIONAL {
-        if String::from_utf8_lossy(&help).contains(option[0]) {
-            arguments.extend(option);
-        }
+    // Older versions of restic lack this option.
+    if String::from_utf8_lossy(&help).contains("--sparse") {
+        arguments.push("--sparse");
     }
     arguments.extend(["--", snapshot]);
     session.run(&arguments, DATA_TIMEOUT).await.map(drop)
