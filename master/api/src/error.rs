@@ -258,7 +258,10 @@ pub(crate) enum ApiError {
     Propose(#[from] ProposeError),
     #[error("image {name} is in use by {app}")]
     ImageInUse { name: String, app: AppId },
-    #[error("{name} has been unreachable for {seconds} s")]
+    #[error("{name} {}", match seconds {
+        0 => "is unreachable".to_string(),
+        _ => format!("has been unreachable for {seconds} s"),
+    })]
     AgentUnreachable { name: String, seconds: u64 },
     #[error(transparent)]
     Stream(#[from] StreamError),

@@ -1,9 +1,11 @@
 //! Data in absolute host paths, with the default flags of backups and restores.
 
 use crate::netns::cluster::{Cluster, hosts};
+use crate::scenarios::backup_items::schedule;
 use crate::scenarios::compose_files::project;
 use crate::scenarios::full_backup::text;
-use bramble_tests::{BusyboxImage, e2e, eventually, succeed};
+use bramble_tests::{BusyboxImage, ResticServer, e2e, eventually, succeed};
+use serde_json::json;
 
 #[e2e(seconds = 40, slots = 2)]
 fn a_host_path_is_forecast_backed_up_and_awaited_like_a_volume() {
@@ -130,4 +132,47 @@ fn a_restore_that_does_not_fit_changes_nothing() {
     node.shell("shop/db", "rm /d/rows");
     node.succeeds(&restore);
     assert_eq!(node.shell("shop/db", "wc -c < /d/rows"), "3000000\n");
+}
+
+#[e2e(full, seconds = 40, slots = 2)]
+fn the_api_keeps_a_node_whose_data_does_not_fit_on_its_successor() {
+    let disk = tempfile::tempdir_in("/var/tmp").unwrap();
+    let hosts = hosts(1, 1).into_iter().map(|host| host.arg("--allow-host-volumes"));
+    let mut cluster = Cluster::form_with_hosts(hosts.collect(), 1);
+    let master = cluster.lab.node(0);
+    let repository = master.root().join("server");
+    let _server = ResticServer::start(master, &repository);
+    let agent_server = ResticServer::start(cluster.lab.node(1), &repository);
+    master.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    let file = format!(
+        "services: {{db: {{image: app, stop_signal: KILL, volumes: ['{}/data:/d'], \
+         deploy: {{placement: {{constraints: [node.hostname == agent1]}}}}}}}}",
+        disk.path().display()
+    );
+    let file = project(master, &[("compose.yaml", &file)]).join("compose.yaml");
+    master.succeeds(&["compose", "-f", text(&file), "up", "-d", "--wait"]);
+    master.shell("shop/db", "head -c 3000000 /dev/urandom > /d/rows");
+    schedule(master, ResticServer::URL, "--live");
+    drop(agent_server);
+    cluster.lab.power_off(1);
+
+    let master = cluster.lab.node(0);
+    let on_master = |line: &str| {
+        let mut command = master.inside("sh");
+        command.args(["-c", line, "sh", text(disk.path())]);
+        succeed(command);
+    };
+    on_master("mount -t tmpfs -o size=1m disk $1");
+    let is_reachable = || master.get("/v1/bramble/agents/agent1")["reachable"] == true;
+    eventually("the loss", || (!is_reachable()).then_some(()));
+    let replace = || {
+        let request = json!({"node": master.name, "restore": true}).to_string();
+        master.api("POST", "/v1/bramble/agents/agent1/replace", Some(&request))
+    };
+    let refusal = replace().body;
+    assert!(refusal.contains("Free some space"), "{refusal}");
+    master.api("GET", "/v1/bramble/agents/agent1", None).expect(200);
+    on_master("mount -o remount,size=8m $1");
+    replace().expect(200);
+    assert_eq!(master.shell("shop/db", "wc -c < /d/rows"), "3000000\n");
 }

@@ -48,7 +48,8 @@ async fn find(
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, mut args: ReplaceArgs) -> Result<u8> {
-    let mut request = ReplaceRequest { node: args.new, restore: false };
+    let mut request =
+        ReplaceRequest { node: args.new, restore: false, ignore_space: args.ignore_space };
     let plan =
         client.send(op::ReplaceNode::new(&args.old).dry_run(true), &request).await?.parse()?;
     let (list, saved) = (

@@ -71,6 +71,9 @@ pub struct ReplaceRequest {
     pub node: Option<String>,
     /// Also restores the data from the scheduled backups. Otherwise, its apps wait for a restore.
     pub restore: bool,
+    /// Restores even if the data seems too large for the successor, as with sparse files.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_space: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -131,6 +131,9 @@ pub(crate) async fn replace_node(
         data.into_iter().map(|(item, copy)| data_view(state, item, copy, date)).collect()
     });
     let view = NodeReplacement { old: old.clone(), new: new.name, data };
+    if request.restore && !request.ignore_space {
+        backups::check_successor_space(call, &view).await?;
+    }
     if op.dry_run {
         return Ok(view);
     }

@@ -13,7 +13,8 @@ use bramble_master::backup::{FullBackupError, restore_target};
 use bramble_master::propose::ProposeError;
 use bramble_protocol::backup::StoredBackup;
 use bramble_protocol::native::{
-    BackupSchedulePatch, ItemRestore, ItemRestores, RestoreStatus, RestoredPath,
+    BackupSchedulePatch, CopyKind, DataItemList, ItemRestore, ItemRestores, NodeReplacement,
+    RestoreStatus, RestoredPath,
 };
 use bramble_protocol::operations as op;
 use std::collections::BTreeMap;
@@ -119,6 +120,30 @@ async fn restore(
     let committed =
         change::commit(call, Command::ChangeItems(ItemChange::Restore { items, resumes })).await?;
     outcomes(call, committed.index).await
+}
+
+/// Fails if the newest copies of a lost node's items do not fit on its successor.
+pub(crate) async fn check_successor_space(
+    call: &RequestContext,
+    plan: &NodeReplacement,
+) -> Result<(), ApiError> {
+    let store = &call.api().store;
+    let saved = Vec::from_iter(plan.data.iter().filter(|data| data.copy == CopyKind::Backup));
+    // A repository on the lost node can be opened only after the replacement.
+    let can_open = store.read(|state| {
+        state.backups.is_some() && state.repository_node().is_none_or(|node| *node != plan.old)
+    });
+    if saved.is_empty() || !can_open {
+        return Ok(());
+    }
+    let backups = stored_backups(call).await?;
+    let list = store.read(DataItemList::of);
+    let sizes = saved.into_iter().filter_map(|data| {
+        let wanted = list.get(&data.item)?;
+        let copy = backups.iter().find_map(|backup| list.copy_of(wanted, &backup.items))?;
+        Some((&data.item, copy.bytes))
+    });
+    Ok(leader(call)?.check_space(Vec::from_iter(sizes).into_iter(), Some(&plan.new)).await?)
 }
 
 /// Restores the items that were lost with a node from their newest copies. `index` is that of the node's replacement,
