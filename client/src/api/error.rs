@@ -84,6 +84,8 @@ pub enum ClientError {
     PlainToken { target: String, variable: &'static str, fingerprint: &'static str },
     #[error("connection lost")]
     Http(#[source] hyper::Error),
+    #[error("failed to decompress the response")]
+    Decompress(#[source] std::io::Error),
     /// The data of an upload could not be read.
     #[error("{0}")]
     Body(String),

@@ -1,6 +1,6 @@
 //! Finds a node of a login's cluster that is up.
 //!
-//! Failover happens only while connecting. A request is sent once, on a connection that is already
+//! Failover happens only while connecting. A change is sent once, on a connection that is already
 //! verified, so it is never repeated and never reaches an unverified host.
 
 use super::error::ClientError;

@@ -94,6 +94,8 @@ async fn connect(
     stream: TcpStream,
     verifier: Arc<dyn ServerCertVerifier>,
 ) -> io::Result<TlsStream<TcpStream>> {
+    // Otherwise the first request waits for the acknowledgement of the handshake's last message.
+    stream.set_nodelay(true)?;
     let name = ServerName::IpAddress(stream.peer_addr()?.ip().to_canonical().into());
     let config = ClientConfig::builder_with_provider(bramble_io::tls_provider())
         .with_safe_default_protocol_versions()

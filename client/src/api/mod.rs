@@ -1,8 +1,10 @@
 //! API client: HTTP/1.1 over the local Unix socket, or over TCP to any node.
 
 mod backup_api;
+mod connection;
 mod discovery;
 mod error;
+mod exchange;
 mod failover;
 mod https;
 mod login;
@@ -28,21 +30,20 @@ use crate::platform::connect_locally;
 use anyhow::Result;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use bramble_core::error_chain::chain;
+
 use bramble_io::keep_alive;
 use bramble_protocol::operations::Route;
 use bytes::Bytes;
-use http::{HeaderMap, Request, Response, StatusCode, Uri};
+use connection::Connection;
+use http::{Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, combinators::BoxBody};
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+
 use serde_json::Value;
 use session::{Session, bearer};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncRead, AsyncWrite};
 
 /// API token for remote automation, used instead of a login.
 const TOKEN_VARIABLE: &str = "BRAMBLE_TOKEN";
@@ -183,8 +184,7 @@ pub async fn with_retries<T, F: Future<Output = Result<T, ClientError>>>(
     }
 }
 
-/// API client. Opens one connection per request, because commands are short-lived and a node may
-/// restart between requests.
+/// API client. Its clones share the node in use and the idle connections.
 #[derive(Clone, Debug)]
 pub struct Client {
     target: Target,
@@ -192,19 +192,6 @@ pub struct Client {
     authorization: Option<String>,
     session: Arc<Session>,
 }
-
-/// An open connection to the API.
-struct Connection {
-    io: Box<dyn Transport>,
-    /// Value of the `Host` header.
-    host: String,
-    /// The token of the login against which the node was verified.
-    token: Option<String>,
-}
-
-trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Transport for T {}
 
 impl Client {
     pub fn new(target: Target) -> Self {
@@ -250,7 +237,7 @@ impl Client {
         match &self.target {
             Target::Socket(path) => {
                 let stream = connect_locally(path).await.map_err(unreachable)?;
-                Ok(Connection { io: Box::new(stream), host: "localhost".into(), token: None })
+                Connection::over(stream, "localhost".into(), None).await
             }
             Target::Tcp(address) => {
                 let stream = bramble_io::connect(address).await.map_err(unreachable)?;
@@ -269,16 +256,15 @@ impl Client {
                     });
                 }
                 keep_alive(&stream);
-                Ok(Connection { io: Box::new(stream), host: address.clone(), token: None })
+                Connection::over(stream, address.clone(), None).await
             }
             Target::Https(login) => {
                 let node = self.session.connect_any(login).await?;
-                let token = Some(login.token.clone());
-                Ok(Connection { io: Box::new(node.stream), host: node.address, token })
+                Connection::over(node.stream, node.address, Some(login.token.clone())).await
             }
             Target::Node { address, logins } => {
                 let (node, token) = self.session.connect_to(address, logins).await?;
-                Ok(Connection { io: Box::new(node.stream), host: node.address, token: Some(token) })
+                Connection::over(node.stream, node.address, Some(token)).await
             }
             Target::Fingerprint { address, fingerprint } => {
                 let mismatch = |source| ClientError::FingerprintMismatch {
@@ -286,12 +272,15 @@ impl Client {
                     variable: FINGERPRINT_VARIABLE,
                     source,
                 };
-                let stream = bramble_io::connect(address).await.map_err(unreachable)?;
-                let ca = https::fetch_pinned_ca(stream, fingerprint).await.map_err(mismatch)?;
+                let fetch = || async {
+                    let stream = bramble_io::connect(address).await.map_err(unreachable)?;
+                    https::fetch_pinned_ca(stream, fingerprint).await.map_err(mismatch)
+                };
+                let ca = self.session.pinned_ca.get_or_try_init(fetch).await?;
                 let stream = bramble_io::connect(address).await.map_err(unreachable)?;
                 keep_alive(&stream);
-                let stream = https::handshake(stream, &ca).await.map_err(mismatch)?;
-                Ok(Connection { io: Box::new(stream), host: address.clone(), token: None })
+                let stream = https::handshake(stream, ca).await.map_err(mismatch)?;
+                Connection::over(stream, address.clone(), None).await
             }
         }
     }
@@ -307,7 +296,18 @@ impl Client {
         body: Body,
     ) -> Result<Response<Incoming>, ClientError> {
         // The TLS state is large, and every caller's future would hold copies of it.
-        let Connection { io, host, token } = Box::pin(self.connect()).await?;
+        let connection = Box::pin(self.connect()).await?;
+        let request = self.request(&connection, route, headers, body)?;
+        Ok(connection.send(request).await?.0)
+    }
+
+    fn request(
+        &self,
+        Connection { host, token, .. }: &Connection,
+        route: &Route,
+        headers: &[(&str, &str)],
+        body: Body,
+    ) -> Result<Request<Body>, ClientError> {
         let mut request =
             Request::builder().method(route.method()).uri(&route.uri).header("Host", host);
         if let Some(authorization) = self.authorization.clone().or(token.as_deref().map(bearer)) {
@@ -316,68 +316,8 @@ impl Client {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        send(io, request.body(body).map_err(ClientError::Request)?).await
+        request.body(body).map_err(ClientError::Request)
     }
-
-    /// Sends a request, and returns the headers and the JSON of a successful response.
-    async fn exchange(
-        &self,
-        route: Route,
-        content_type: &str,
-        body: Body,
-    ) -> Result<(HeaderMap, Value), ClientError> {
-        let headers = [("Content-Type", content_type), ("Accept", "application/json")];
-        let response = self.open(&route, &headers, body).await?;
-        let (status, headers) = (response.status(), response.headers().clone());
-        let bytes = response.into_body().collect().await.map_err(ClientError::Http)?.to_bytes();
-        let value = serde_json::from_slice(&bytes).unwrap_or(Value::Null);
-        let uses_token = match &self.authorization {
-            Some(sent) => sent.starts_with("Bearer "),
-            None => matches!(self.target, Target::Https(_) | Target::Node { .. }),
-        };
-        if status.is_success() {
-            if uses_token {
-                self.session.observe(&route, &value, self.authorization.as_deref()).await;
-            }
-            Ok((headers, value))
-        } else if status == StatusCode::UNAUTHORIZED && uses_token {
-            let target = self.target.name();
-            if let Target::Socket(path) = &self.target
-                && let Some(login) = login_of_agent(path)
-            {
-                return Err(ClientError::SessionExpired {
-                    target: format!("https://{}", login.address),
-                });
-            }
-            Err(match variable(TOKEN_VARIABLE) {
-                Some(_) => ClientError::TokenRefused { target, variable: TOKEN_VARIABLE },
-                None => ClientError::SessionExpired { target },
-            })
-        } else {
-            Err(ClientError::refused(status, value, &bytes))
-        }
-    }
-}
-
-/// Sends one request on a new connection.
-async fn send(
-    io: impl Transport + 'static,
-    request: Request<Body>,
-) -> Result<Response<Incoming>, ClientError> {
-    let (mut sender, connection) =
-        http1::handshake(TokioIo::new(io)).await.map_err(ClientError::Http)?;
-    tokio::spawn(async move {
-        // Connection errors reach the caller through the response.
-        let _ = connection.with_upgrades().await;
-    });
-    let response = sender.send_request(request);
-    // In hyper 1.12, a request can hang forever if its connection closes while the sender is still
-    // alive.
-    drop(sender);
-    response.await.map_err(|error| match std::error::Error::source(&error) {
-        Some(cause) if error.is_user() => ClientError::Body(chain(cause)),
-        _ => ClientError::Http(error),
-    })
 }
 
 /// Creates a request body from in-memory bytes.

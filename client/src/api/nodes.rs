@@ -1,8 +1,9 @@
 //! The nodes that a login remembers, and how the list is fetched.
 
+use super::connection::Connection;
 use super::failover;
+use super::full_body;
 use super::login::{KnownNodes, Login};
-use super::{full_body, send};
 use bramble_io::split_address;
 use bramble_protocol::operations::{self as op, Operation, Route};
 use http::{HeaderMap, Request};
@@ -44,7 +45,9 @@ pub(super) async fn fetch(login: &Login, address: &str, authorization: &str) -> 
         let request =
             Request::get(route.uri).header("Host", address).header("Accept", "application/json");
         let request = request.header("Authorization", authorization).body(full_body(&[])).ok()?;
-        let (head, body) = send(connection.stream, request).await.ok()?.into_parts();
+        let connection =
+            Connection::over(connection.stream, connection.address, None).await.ok()?;
+        let (head, body) = connection.send(request).await.ok()?.0.into_parts();
         let json = serde_json::from_slice::<Value>(&body.collect().await.ok()?.to_bytes()).ok()?;
         head.status.is_success().then_some((head.headers, json))
     };

@@ -1,5 +1,6 @@
 //! The use of a login during one command: which node serves it, and when its node list is refreshed.
 
+use super::connection::Pool;
 use super::discovery::find_cluster_of;
 use super::error::ClientError;
 use super::failover::{self, NodeConnection};
@@ -13,6 +14,7 @@ use serde_json::Value;
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 /// How long the search for a moved API delays the error about a node that is not running.
@@ -24,6 +26,9 @@ pub(super) struct Session {
     current: Mutex<Option<Current>>,
     /// Whether this command has moved the API. A search would find the old port until the node restarts.
     has_moved_api: AtomicBool,
+    pub idle: Pool,
+    /// The CA that has the fingerprint of a client without a login.
+    pub pinned_ca: OnceCell<String>,
 }
 
 /// The login in use, and the node that was last connected to.
@@ -60,6 +65,7 @@ impl Session {
     /// Uses another port from now on, because this client has moved the API there.
     pub fn move_to(&self, port: u16) {
         self.has_moved_api.store(true, Ordering::Relaxed);
+        self.idle.clear();
         if let Some(current) = self.current.lock().as_mut() {
             current.login = save_port(&current.login, port);
             current.address.clone_from(&current.login.address);
