@@ -80,7 +80,7 @@ pub enum Refusal {
     )]
     HasCopies { all: String, first: String },
     #[error(
-        "the project's services write to the paths that would be copied. Run `{}` first", self.remedy()
+        "the project's services still mount the paths that would be copied. Run `{}` first", self.remedy()
     )]
     BindsInUse,
     #[error("{0} is not in the cluster. Run `{remedy}` in the project's directory", remedy = self.remedy())]

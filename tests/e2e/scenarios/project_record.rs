@@ -161,3 +161,29 @@ fn a_project_that_is_down_keeps_its_local_files() {
     succeed(elsewhere(&node, "up -d --wait"));
     assert_eq!(node.shell("shop/web", "cat /page"), "text");
 }
+
+#[e2e(seconds = 15)]
+fn a_project_is_inspected_by_its_name_and_a_mistyped_node_is_refused() {
+    let node = started("n1");
+    let file = format!(
+        "services: {{web: {{{SERVICE}, volumes: ['./files:/f']}}, db: {{{SERVICE}, volumes: ['data:/d']}}}}\n\
+         volumes: {{data: {{}}}}"
+    );
+    project(&node, &[("compose.yaml", &file)]);
+    succeed(here(&node, "up -d --wait"));
+    let why = node.succeeds(&["why", "shop"]);
+    assert!(why.contains("/shop/web: 1/1") && why.contains("/shop/db: 1/1"), "{why}");
+    assert_eq!(node.succeeds(&["volume", "ls", "-q"]), "shop_data\n");
+    let warns = |line| {
+        let output = here(&node, line).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).contains("another directory")
+    };
+    assert_eq!([warns("save copy"), warns("save . --force")], [true, false]);
+
+    for line in ["settings --node ", "ps --filter node=", "events --since 1h --node "] {
+        let [known, unknown] = ["n1", "n2"].map(|name| format!("{line}{name}"));
+        node.succeeds(&Vec::from_iter(known.split(' ')));
+        assert!(node.fails(&Vec::from_iter(unknown.split(' '))).contains("no node named n2"));
+    }
+}

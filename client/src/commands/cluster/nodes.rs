@@ -4,7 +4,7 @@ use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::output::{note, print_json};
 use crate::table::Table;
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use bramble_core::model::HostAlert;
 use bramble_protocol::native::{AgentView, MasterView};
 use bramble_protocol::operations as op;
@@ -84,6 +84,18 @@ pub(crate) async fn fetch(client: &Client) -> Result<Vec<Node>> {
     let mut nodes: Vec<Node> = nodes.into_values().collect();
     nodes.sort_by(|left, right| left.name.cmp(&right.name));
     Ok(nodes)
+}
+
+/// Fails if no node has this name or ID prefix, so that a typo is not taken for an empty result.
+pub(crate) async fn require_node(client: &Client, name: &str) -> Result<()> {
+    // The command itself reports a missing leader or permission.
+    let Ok(nodes) = fetch(client).await else { return Ok(()) };
+    let is_known = |node: &Node| node.is_stale || node.name == name || node.id.starts_with(name);
+    ensure!(
+        nodes.iter().any(is_known),
+        "there is no node named {name}. `bramble node ls` lists them"
+    );
+    Ok(())
 }
 
 pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {

@@ -143,6 +143,9 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SettingsArgs) -> Re
         args.changes.iter().rfind(|(name, _)| name == setting)?.1.trim().parse().ok()
     });
     let response = if args.changes.is_empty() {
+        if let Some(node) = node {
+            super::nodes::require_node(client, node).await?;
+        }
         client.call(op::GetSettings::new().node(node)).await?
     } else {
         client

@@ -165,7 +165,7 @@ fn save(name: &str, mut source: ProjectSource, directory: &Path, force: bool) ->
         written.with_context(|| format!("failed to write {}", path.display()))?;
         note!("wrote {}", path.display());
     }
-    missing_files(name, &source).iter().for_each(|warning| note!("warning: {warning}"));
+    missing_files(name, &source, directory).iter().for_each(|warning| note!("warning: {warning}"));
     let flags = [
         ("-f", &source.compose_files),
         ("--env-file", &source.env_files),
@@ -182,13 +182,17 @@ fn save(name: &str, mut source: ProjectSource, directory: &Path, force: bool) ->
 }
 
 /// Describes the local paths whose content is not part of the source.
-fn missing_files(name: &str, source: &ProjectSource) -> Vec<String> {
+fn missing_files(name: &str, source: &ProjectSource, directory: &Path) -> Vec<String> {
     let paths = source.local.paths.iter().flatten().map(|(path, _)| path.as_str());
     let unstored =
         paths.filter(|path| !source.files.contains_key(bramble_compose::source_path(path)));
+    let is_at = |path: &str, absolute: &str| {
+        directory.join(path).canonicalize().is_ok_and(|found| found == Path::new(absolute))
+    };
     let (mut warnings, mut copied) = (Vec::new(), Vec::new());
     for path in unstored {
         match source.local.binding.as_ref().and_then(|binding| binding.paths.get(path)) {
+            Some(absolute) if is_at(path, absolute) => {}
             Some(absolute) => warnings.push(format!(
                 "{path} is bound to {absolute} on the service's node. A deployment from another directory \
                  does not use that data"
@@ -281,7 +285,8 @@ fn a_bound_path_is_not_to_be_copied() {
         "paths": {"./data": "directory", "./pw.txt": "file"},
         "binding": {"node": "pi-1", "paths": {"./data": "/srv/shop/data"}},
     }});
-    let warnings = missing_files("shop", &serde_json::from_value(source).unwrap());
+    let warnings =
+        missing_files("shop", &serde_json::from_value(source).unwrap(), Path::new("/nowhere"));
     let [bound, copied] = &warnings[..] else { panic!("{warnings:?}") };
     assert!(bound.starts_with("./data is bound to /srv/shop/data "), "{bound}");
     assert!(copied.contains("does not include ./pw.txt. "), "{copied}");

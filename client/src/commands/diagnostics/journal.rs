@@ -2,6 +2,7 @@
 
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
+use crate::commands::cluster::nodes::require_node;
 use crate::commands::time_arg;
 use crate::output::{escape_line, note, print};
 use anyhow::{Result, bail};
@@ -45,7 +46,7 @@ pub async fn run(
         since: args.since.map(timestamp::format),
         until: args.until.map(timestamp::format),
         app,
-        node: args.node,
+        node: args.node.clone(),
         user: args.user,
         severity: args.severity.map(|severity| severity.as_str().into()),
         limit: args.tail,
@@ -56,6 +57,12 @@ pub async fn run(
         }
         response => response?,
     };
+    // The journal outlives a node.
+    if let Some(node) = &args.node
+        && response.json.as_array().is_some_and(Vec::is_empty)
+    {
+        require_node(client, node).await?;
+    }
     let Some(events) = global.print_or_parse(response)? else { return Ok(0) };
     print(&events.iter().map(render).collect::<String>())?;
     if events.is_empty() {

@@ -1,10 +1,11 @@
 //! `why`: diagnoses an app or job and suggests fixes.
 
-use crate::api::Client;
+use crate::api::{ApiResponse, Client};
 use crate::commands::args::GlobalArgs;
 use crate::commands::batch::{frameworks, jobs};
 use crate::commands::wait;
-use crate::output::print;
+use crate::commands::workloads::names;
+use crate::output::{print, print_json};
 use crate::table::age;
 use anyhow::Result;
 use bramble_core::alerts::AlertScope;
@@ -12,13 +13,14 @@ use bramble_core::remedy::Operation;
 use bramble_protocol::native::{ForecastView, ObstacleView, PortConflictView, TaskExitView, Why};
 use bramble_protocol::operations as op;
 use clap::Args;
+use serde_json::Value;
 
 /// How long a task exit still counts as a problem, in seconds.
 const RECENT_EXIT_S: u64 = 300;
 
 #[derive(Args, Debug)]
 pub struct WhyArgs {
-    /// App ID (the leading slash is optional), job name, framework name or ID, or a framework's task ID
+    /// App ID (the leading slash is optional), project, container name, job name, framework name or ID, or a framework's task ID
     pub(crate) app: String,
 }
 
@@ -29,12 +31,31 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: WhyArgs) -> Result<
                 || frameworks::explain(client, global, &args.app).await?
             {
                 return Ok(0);
-            } else {
+            }
+            let apps = names::resolve(client, &args.app).await.unwrap_or_default();
+            if apps.is_empty() {
                 return Err(error.into());
             }
+            let requests = apps.iter().map(|app| client.call(op::ExplainApp::new(&app.id)));
+            let mut responses = Vec::new();
+            for request in requests {
+                responses.push(request.await?);
+            }
+            if global.json {
+                return print_json(&Value::from_iter(responses.into_iter().map(|it| it.json)))
+                    .map(|()| 0);
+            }
+            for response in responses {
+                explain(client, global, response).await?;
+            }
+            return Ok(0);
         }
         response => response?,
     };
+    explain(client, global, response).await
+}
+
+async fn explain(client: &Client, global: &GlobalArgs, response: ApiResponse<Why>) -> Result<u8> {
     let Some(why) = global.print_or_parse(response)? else { return Ok(0) };
     let mut text = render(&why);
     if !why.deployments.is_empty() {

@@ -8,6 +8,7 @@ use crate::api::Client;
 use crate::api::marathon::Task;
 use crate::commands::args::GlobalArgs;
 use crate::commands::cluster::network;
+use crate::commands::cluster::nodes::require_node;
 use crate::output::{note, print, print_json};
 use crate::table::{Table, age};
 use anyhow::Result;
@@ -114,12 +115,13 @@ pub async fn list(
     } else {
         containers(client, args).await.unwrap_or_default()
     };
-    let mut response = client.tasks().await?;
-    let names = if filters.is_empty() && (json || args.quiet) {
-        BTreeMap::new()
-    } else {
-        names(client).await
-    };
+    for node in filters.iter().filter_map(Filter::node) {
+        require_node(client, node).await?;
+    }
+    let needs_names = !filters.is_empty() || !(json || args.quiet);
+    let names = async { if needs_names { names(client).await } else { BTreeMap::new() } };
+    let (response, names) = tokio::join!(client.tasks(), names);
+    let mut response = response?;
     let matches = |app: &str, status: &str, health: &str, node: &str| {
         let name = named
             .iter()
@@ -168,7 +170,8 @@ pub async fn list(
         return Ok(0);
     }
     let is_narrow = stdout().is_terminal() && !args.no_trunc;
-    let members = if is_stale { BTreeMap::new() } else { network::members(client).await };
+    let members = async { if is_stale { BTreeMap::new() } else { network::members(client).await } };
+    let (members, containers) = tokio::join!(members, pods::containers(client));
     let instances: BTreeMap<String, MemberInstance> =
         members.into_values().flat_map(|member| member.instances).collect();
     let member = |task: &str| instances.get(TaskId::new(task).instance()?.as_str());
@@ -192,7 +195,7 @@ pub async fn list(
         ];
         table.row(with_networks(row, member));
     }
-    let containers = match pods::containers(client).await {
+    let containers = match containers {
         // A node that cannot reach a master knows its own tasks, but not which pods they belong to.
         Err(error) if is_stale => {
             note!("bramble: warning: containers of pods are not shown: {error}");

@@ -40,6 +40,10 @@ impl Filter {
         self.key == Key::Status && self.value == "exited"
     }
 
+    pub fn node(&self) -> Option<&str> {
+        (self.key == Key::Node).then_some(&self.value)
+    }
+
     pub fn parse(text: &str) -> Result<Self, String> {
         let parsed = text.split_once('=').and_then(|(key, value)| {
             Some(Self { key: Key::from_str(key, true).ok()?, value: value.into() })

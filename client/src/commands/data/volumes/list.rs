@@ -22,6 +22,12 @@ pub(super) async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
     Ok(0)
 }
 
+pub(super) async fn names(client: &Client) -> Result<u8> {
+    let volumes = client.call(op::ListVolumes::new().usage(Some(false))).await?.parse()?;
+    let names = BTreeSet::from_iter(volumes.iter().map(VolumeView::display_name));
+    print(&String::from_iter(names.into_iter().map(|name| escape_line(name) + "\n"))).map(|()| 0)
+}
+
 pub(super) fn table(volumes: Vec<VolumeView>) -> Table {
     let mut table = Table::new(&["VOLUME", "APP", "AGENT", "STATE", "RESERVED", "USED", "COPIES"]);
     for volume in volumes {

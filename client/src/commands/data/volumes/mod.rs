@@ -31,7 +31,11 @@ pub struct VolumeArgs {
 #[derive(Subcommand, Debug)]
 enum VolumeCommand {
     /// List volumes with their apps, disk usage and copies
-    Ls,
+    Ls {
+        /// Print only names
+        #[arg(short, long)]
+        quiet: bool,
+    },
     /// Create a named volume
     ///
     /// Without --node, the volume is placed with the first task that mounts it. A volume that an app
@@ -183,7 +187,8 @@ impl From<SettingArgs> for VolumeSettings {
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: VolumeArgs) -> Result<u8> {
     match args.command {
-        VolumeCommand::Ls => list::list(client, global).await,
+        VolumeCommand::Ls { quiet: true } => list::names(client).await,
+        VolumeCommand::Ls { quiet: false } => list::list(client, global).await,
         VolumeCommand::Inspect(volume) => list::inspect(client, global, &volume.name).await,
         VolumeCommand::Snapshots(volume) => list::snapshots(client, global, &volume.name).await,
         VolumeCommand::Create(args) => create(client, global, args).await,
