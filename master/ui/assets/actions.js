@@ -51,6 +51,23 @@ async function perform(button) {
   else if (value) succeeded();
 }
 
+/**
+ * Repeats an error as a notice if the action has removed the row that had its dialog, or does so soon.
+ * @param {HTMLFormElement} form @param {string} message
+ */
+function notifyOnRemoval(form, message) {
+  const check = () => {
+    if (form.isConnected) return;
+    observer.disconnect();
+    notify(message);
+  };
+  const observer = new MutationObserver(check);
+  const dialog = form.closest('dialog');
+  if (dialog) observer.observe(document.body, { childList: true, subtree: true });
+  dialog?.addEventListener('close', () => observer.disconnect(), { once: true });
+  check();
+}
+
 /** @param {HTMLFormElement} form */
 async function submit(form) {
   if (form.ariaBusy) return;
@@ -71,9 +88,8 @@ async function submit(form) {
       one(`.field [name="${CSS.escape(path.split('/').pop() ?? '')}"]`, form),
       message,
     ]);
-    // The action may have removed the row that had its dialog.
-    if (!form.isConnected) notify(failure.message);
-    else if (fields.length && fields.every(([field]) => field))
+    notifyOnRemoval(form, failure.message);
+    if (fields.length && fields.every(([field]) => field))
       fields.forEach(([field, message]) => showError(field, message));
     else showError(form, failure.message);
   }

@@ -1,8 +1,10 @@
 //! A browser on another host uses the web UI while masters fail and return.
 
 use crate::netns::cluster::{Cluster, hosts};
+use crate::scenarios::compose_files::project;
+use crate::scenarios::full_backup::text;
 use bramble_tests::lab::Host;
-use bramble_tests::{Client, e2e, require_programs};
+use bramble_tests::{BusyboxImage, Client, e2e, eventually, require_programs, volume_app};
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
@@ -53,4 +55,31 @@ fn the_web_ui_survives_master_failures() {
         let _ = writeln!(input, "done");
     }
     assert!(browser.wait().expect("the process exits").success(), "the browser script failed");
+}
+
+#[e2e(full, slots = 4, seconds = 40)]
+fn the_web_ui_reports_inherited_and_missing_data() {
+    let browser = Client::browser();
+    let mut cluster = Cluster::form(1, 1);
+    let master = cluster.lab.node(0);
+    master.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    let file = "services: {db: {image: app, stop_signal: KILL, volumes: ['data:/d']}}\nvolumes: {data: {}}";
+    let file = project(master, &[("compose.yaml", file)]).join("compose.yaml");
+    for line in ["up -d --wait", "down", "forget"] {
+        master.succeeds(&Vec::from_iter(
+            ["compose", "-f", text(&file)].into_iter().chain(line.split(' ')),
+        ));
+    }
+    let mut app = volume_app("db", "rows", "exec sleep 1000");
+    app["constraints"] = serde_json::json!([["hostname", "IS", "agent1"]]);
+    cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
+    cluster.lab.node(0).running("db", 1);
+    cluster.lab.power_off(1);
+    let master = cluster.lab.node(0);
+    eventually("the loss", || {
+        (master.get("/v1/bramble/agents/agent1")["reachable"] == false).then_some(())
+    });
+    let added = master.bramble_with_input(&["user", "create", "ann", "admin"], b"ann-password");
+    assert!(added.status.success(), "{added:?}");
+    browser.run(master, "lost_node.py");
 }
