@@ -62,7 +62,7 @@ async fn conclude(
     }
     store.update_meta(|meta| {
         meta.unproven = None;
-        meta.only_replicated = store.snapshots().iter().all(Snapshot::is_scheduled);
+        meta.only_replicated = store.has_only_scheduled_snapshots();
         // The snapshots that this node has received since are based on the original.
         meta.differs |= verdict == Verdict::Different;
     })?;

@@ -360,8 +360,7 @@ async fn demote(volume: &Volume, assignment: &VolumeAssignment) -> Result<(), Vo
             }
             meta.last_move = assignment.last_move;
             (meta.epoch, meta.primary, meta.handed_over) = (assignment.epoch, false, None);
-            meta.only_replicated =
-                meta.unproven.is_none() && store.snapshots().iter().all(Snapshot::is_scheduled);
+            meta.only_replicated = meta.unproven.is_none() && store.has_only_scheduled_snapshots();
         }
     })
 }
@@ -370,7 +369,7 @@ async fn demote(volume: &Volume, assignment: &VolumeAssignment) -> Result<(), Vo
 pub(super) async fn discard_copy(volume: &Volume) -> Result<(), VolumeError> {
     let store = &volume.store;
     store.delete(&store.next()).await?;
-    if store.meta().unproven.is_none() && store.snapshots().iter().all(Snapshot::is_scheduled) {
+    if store.meta().unproven.is_none() && store.has_only_scheduled_snapshots() {
         store.unmount().await;
         let (layout, id) = (volume.node.layout.clone(), volume.id.clone());
         blocking(move || layout.remove(&id)).await?;

@@ -259,6 +259,20 @@ impl Store {
         all
     }
 
+    /// Whether there is no snapshot that only a user may remove. A copy that cannot be listed may have one.
+    pub fn has_only_scheduled_snapshots(&self) -> bool {
+        let names: std::io::Result<Vec<_>> = fs::read_dir(self.root())
+            .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
+        let is_kept = |name: &std::ffi::OsString| {
+            name.to_str().and_then(Snapshot::from_file_name).is_some_and(|it| !it.is_scheduled())
+        };
+        match names {
+            _ if self.is_btrfs() && !self.is_mounted() => false,
+            Ok(names) => !names.iter().any(is_kept),
+            Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+        }
+    }
+
     pub fn snapshot(&self, id: SnapshotId) -> Result<Snapshot, VolumeError> {
         let found = self.snapshots().into_iter().find(|snapshot| snapshot.id == id);
         found.ok_or(VolumeError::SnapshotUnknown(id))

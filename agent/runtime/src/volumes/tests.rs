@@ -102,3 +102,22 @@ async fn a_damaged_stream_or_a_full_disk_leaves_the_previous_copy() {
     let content = |store: &Store| std::fs::read(store.path_of(&second).join("file")).unwrap();
     assert!(content(replica) == content(owner));
 }
+
+#[tokio::test]
+#[ignore = "needs root and btrfs"]
+async fn a_copy_that_is_not_mounted_may_have_snapshots_to_keep() {
+    bramble_skip::require_root();
+    if let Some(reason) = btrfs::missing_support() {
+        bramble_skip::skip(reason);
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let copy = mounted(directory.path(), "a", 32).await;
+    let store = &copy.0;
+    btrfs::create_subvolume(&store.live()).await.unwrap();
+    store.take_snapshot(1, SnapshotKind::Scheduled).await.unwrap();
+    assert!(store.has_only_scheduled_snapshots());
+    store.take_snapshot(1, SnapshotKind::Diverged).await.unwrap();
+    assert!(!store.has_only_scheduled_snapshots());
+    store.unmount().await;
+    assert!(store.snapshots().is_empty() && !store.has_only_scheduled_snapshots());
+}
