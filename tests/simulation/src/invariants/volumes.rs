@@ -13,8 +13,10 @@ use std::time::Duration;
 
 /// How often the disks are compared with the leader's view.
 const COMPARISON_INTERVAL: Duration = Duration::from_millis(500);
-/// For how long they may disagree in an undisturbed cluster. A replica that fails is stale after three seconds.
+/// For how long they may disagree in an undisturbed cluster.
 const GRACE: Duration = Duration::from_secs(7);
+/// The same for a replica's state. It is stale after 15 seconds if its round hangs.
+const IN_SYNC_GRACE: Duration = Duration::from_secs(17);
 
 type Check = fn(&World, &Storage) -> Option<String>;
 
@@ -27,7 +29,10 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(InputIsKept::default()),
         Box::new(Epochs::default()),
         Box::new(Always("runs of a job do not overlap", overlapping_runs)),
-        Box::new(Agreement::new("in-sync is backed by evidence", unfounded_in_sync)),
+        Box::new(Agreement {
+            grace: IN_SYNC_GRACE,
+            ..Agreement::new("in-sync is backed by evidence", unfounded_in_sync)
+        }),
         Box::new(Agreement::new("a complete copy can be used", unusable_copies)),
         Box::new(Agreement::new("lost writes and copies are reported", unreported_losses)),
     ]
@@ -191,13 +196,14 @@ struct Known<'a> {
 struct Agreement {
     name: &'static str,
     disagreements: fn(&Known) -> Vec<String>,
+    grace: Duration,
     since: BTreeMap<String, Duration>,
     next_at: Duration,
 }
 
 impl Agreement {
     fn new(name: &'static str, disagreements: fn(&Known) -> Vec<String>) -> Self {
-        Self { name, disagreements, since: BTreeMap::new(), next_at: Duration::ZERO }
+        Self { name, disagreements, grace: GRACE, since: BTreeMap::new(), next_at: Duration::ZERO }
     }
 }
 
@@ -229,7 +235,7 @@ impl Invariant for Agreement {
         });
         for why in current {
             let since = before.get(&why).copied().unwrap_or(world.now);
-            if world.now - since >= GRACE {
+            if world.now - since >= self.grace {
                 return Err(why);
             }
             self.since.insert(why, since);

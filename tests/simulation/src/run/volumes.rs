@@ -17,6 +17,7 @@ const DURATION_MS: Range<u64> = 25_000..45_000;
 const NODE_PAUSES_MS: [Range<u64>; 3] = [1_000..5_000, 3_000..12_000, 60_000..60_001];
 const DISK_PAUSE_MS: Range<u64> = 1_000..9_000;
 const DISK_FAULT_MS: Range<u64> = 500..12_000;
+const LONG_PARTITION_FROM: Duration = Duration::from_secs(9);
 /// How long the cluster may take to reconnect and to elect a leader after a fault has ended.
 const RECOVERY: Duration = Duration::from_secs(6);
 
@@ -132,7 +133,10 @@ impl Run {
             _ => {
                 let other = (MASTERS..NODES).filter(|other| *other != node).choose(rng)?;
                 self.world.inject(Fault::Partition(node, other));
-                return Some((until, Fault::Heal(node, other)));
+                // Some outlast the time for which a replica may stay in sync.
+                let end =
+                    if until - now > LONG_PARTITION_FROM { until + (until - now) } else { until };
+                return Some((end, Fault::Heal(node, other)));
             }
         };
         self.world.inject(fault);
