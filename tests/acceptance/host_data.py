@@ -1,4 +1,4 @@
-"""The host-data journey: PostgreSQL keeps its files in an absolute host path, and only default flags are used.
+"""The host-data journey: PostgreSQL keeps its files in an absolute host path, with default flags.
 
 Its node first rejoins with its own disk. It is then destroyed and replaced, and the client is killed halfway.
 """
@@ -106,8 +106,9 @@ def reachable(client: workload.Client) -> set[str]:
 
 
 def check_data(client: workload.Client) -> None:
-    count = until("PostgreSQL", lambda: client.inside("books/postgres", "psql -qAtc 'select count(*) from books'"),
-                  seconds=backup.SECONDS_MAX)
+    query = "psql -qAtc 'select count(*) from books'"
+    count = until("PostgreSQL", lambda: client.inside("books/postgres", query), seconds=backup.SECONDS_MAX)
     assert int(count) == ROWS, count
-    scan = until("the scans", lambda: client.inside("books/scanner", "cat /scans/file"), seconds=backup.SECONDS_MAX)
+    scan = until("the scans", lambda: client.inside("books/scanner", "cat /scans/file"),
+                 seconds=backup.SECONDS_MAX)
     assert scan == "page\n", scan
