@@ -171,7 +171,7 @@ fn dockers_habits_work() {
         column(&run(&node, "ps --filter name=pai --filter status=running"), "APP"),
         ["/pair"]
     );
-    assert_eq!(run(&node, "ps -q --filter node=other"), "");
+    assert!(node.fails(&["ps", "-q", "--filter", "node=other"]).contains("no node named other"));
     assert!(
         node.fails(&["why", "paperless-ngx/websrever"]).contains(&format!("Did you mean {APP}?"))
     );
