@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const FILE: &str = "disk.json";
-/// An image of a running node is recognised as older after this time.
-const STAMP_LIFETIME: Duration = Duration::from_hours(24);
+/// An image of a running node is recognised as older after this time. A node with tasks writes its usage as often.
+const STAMP_LIFETIME: Duration = Duration::from_hours(1);
 /// The entries of the agent's directory that describe the disk, and not the node.
 const KEPT_ENTRIES: [&str; 2] = [crate::host_access::FILE, crate::volumes::MOUNT_POINTS_DIR];
 
