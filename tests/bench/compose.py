@@ -8,19 +8,20 @@ import statistics
 import subprocess
 import time
 
+import compose_remote
 from compose_engines import COMPOSE, bramble_compose, docker_compose, host_network
 from docker import INSTALLED, REGISTRY, Rows
 from image import busybox_image, registry
 from node_driver import Node
-from sandbox import wait
+from sandbox import Bramble, wait
 from volumes import anonymous_mb
 
 SERVICES, FILES, REVISIONS = 10, 10_000, 10
 SERVICE = f"image: {REGISTRY}/bench:1, stop_signal: KILL"
 # The command line and the target of each measurement.
 COMMANDS = {
-    f"up -d --wait of {SERVICES} services": ("up -d --wait", "<= 0.5 x"),
-    "up -d without changes": ("up -d", ""),
+    f"up -d --wait of {SERVICES} services": ("up -d --wait", "<= 0.1 x"),
+    "up -d without changes": ("up -d", "<= 0.5 x"),
     "exec -T, 100 MB of input": ("exec -T s0 busybox dd of=/piped bs=64k < data", "<= 1.2 x"),
     "exec -T, 100 MB of output": ("exec -T s0 busybox cat /piped > copy", "<= 1.2 x"),
     "cp, 100 MB into a container": ("cp data s0:/copied", "<= 1.2 x"),
@@ -116,6 +117,9 @@ def measure(binary: str, directory: str, rows: Rows, quick: bool) -> None:
         with bramble_compose(binary, root / "bramble") as compose:
             theirs, ours = everyday_commands([peer, compose], ten, rounds)
             seconds, is_same = unchanged_files(compose, root, rounds)
+            site = project(root / "site", [f"{SERVICE}, volumes: ['./site:/site:ro']"])
+            node = Bramble(os.path.abspath(binary), root / "bramble")
+            compose_remote.measure(node, (ten, site), rows, rounds)
         count = 10 if quick else 100
         rows.append((f"{count} projects with {REVISIONS} revisions each: extra memory of a master",
                      f"{records_mb(binary, root / 'records', count):.1f} MB", "<= 15 MB"))

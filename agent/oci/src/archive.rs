@@ -88,6 +88,8 @@ pub struct Naming {
     pub is_exclusive: bool,
     /// Names that no image may get.
     pub reserved: Vec<String>,
+    /// Whether a loaded image that loses its name stays under its digest.
+    pub keeps_replaced: bool,
 }
 
 impl Naming {
@@ -135,8 +137,20 @@ pub fn load_archive(
     for image in &archive_images {
         images.extend(archive.install(image, &host, progress)?);
     }
-    archive.session.commit(&images)?;
+    let replaced = images.iter().filter_map(|image| replaced_by(store, image));
+    let mut committed = images.clone();
+    if naming.keeps_replaced {
+        committed.extend(replaced);
+    }
+    archive.session.commit(&committed)?;
     Ok(images)
+}
+
+/// Returns the loaded image that has the name of a new one, under its digest.
+fn replaced_by(store: &Store, new: &Image) -> Option<Image> {
+    let name: ImageReference = new.reference.parse().ok()?;
+    let old = store.find(&name).filter(|old| !old.pulled && old.digest != new.digest)?;
+    Some(Image { reference: name.at_digest(old.digest.clone()).to_string(), ..old })
 }
 
 /// Merges the two formats that Docker writes: only `manifest.json` has all names, and only the OCI
@@ -223,8 +237,8 @@ pub(super) struct ArchiveImage {
     pub config: Staged,
     /// Manifests and indexes, which are stored as blobs.
     pub documents: Vec<Staged>,
-    /// Bottom layer first.
-    pub layers: Vec<Staged>,
+    /// Bottom layer first. `None` is a layer that the archive expects the store to have.
+    pub layers: Vec<Option<Staged>>,
 }
 
 enum Member {
@@ -366,6 +380,10 @@ impl Archive {
             config.rootfs.diff_ids.iter().zip(&archive_image.layers).enumerate()
         {
             let step = format!("{label}: layer {} of {count}", number + 1);
+            let Some(staged) = staged else {
+                layers.push(self.stored_layer(&archive_image.names[0], diff_id)?);
+                continue;
+            };
             let unpacked_bytes = self.install_layer(diff_id, staged, &step, progress)?;
             self.session.publish_blob(staged)?;
             let (diff_id, blob) = (diff_id.clone(), staged.digest.clone());
@@ -387,6 +405,24 @@ impl Archive {
             pulled: false,
         };
         Ok(archive_image.names.iter().map(image).collect())
+    }
+
+    /// Finds a layer in another image of the same repository, to which the sender has access.
+    fn stored_layer(&self, name: &ImageReference, diff_id: &Digest) -> Result<Layer, ArchiveError> {
+        let is_related = |image: &Image| {
+            image.reference.parse().is_ok_and(|other: ImageReference| other.same_repository(name))
+        };
+        let related = self.session.store().images().into_iter().filter(is_related);
+        let mut layers = related.flat_map(|image| image.layers);
+        let layer = layers.find(|layer| {
+            layer.diff_id == *diff_id
+                && self.session.claim_layer(diff_id, &layer.blob).is_some()
+                && self.session.existing_layer_size(diff_id).is_some()
+        });
+        layer.ok_or_else(|| ArchiveError::Missing {
+            what: "image layer".into(),
+            path: diff_id.to_string(),
+        })
     }
 
     fn install_layer(

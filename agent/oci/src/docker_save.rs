@@ -40,7 +40,9 @@ fn resolve_image(archive: &Archive, saved: &ManifestEntry) -> Result<ArchiveImag
     }
     let mut layers = Vec::new();
     for layer in saved.layers.iter().flatten() {
-        layers.push(archive.file(layer, "image layer")?.clone());
+        // bramble's client leaves the path of a layer empty if the nodes have it.
+        let staged = (!layer.is_empty()).then(|| archive.file(layer, "image layer")).transpose()?;
+        layers.push(staged.cloned());
     }
     Ok(ArchiveImage {
         names,

@@ -168,7 +168,7 @@ fn choose(
     let config = archive.blob(&manifest.config.digest, size, "configuration")?.clone();
     let mut layers = Vec::new();
     for layer in &manifest.layers {
-        layers.push(archive.blob(&layer.digest, Some(layer.size), "layer")?.clone());
+        layers.push(Some(archive.blob(&layer.digest, Some(layer.size), "layer")?.clone()));
     }
     Ok(ArchiveImage {
         names: name.into_iter().collect(),

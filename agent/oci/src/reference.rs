@@ -86,6 +86,11 @@ impl ImageReference {
         }
     }
 
+    #[must_use]
+    pub fn at_digest(&self, digest: Digest) -> Self {
+        Self { version: Version::Digest(digest), ..self.clone() }
+    }
+
     /// Whether both references have the same registry and repository, regardless of tag or digest.
     pub(crate) fn same_repository(&self, other: &ImageReference) -> bool {
         self.registry == other.registry && self.repository == other.repository

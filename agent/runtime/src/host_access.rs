@@ -125,12 +125,15 @@ impl HostAccess {
         .await
     }
 
-    /// Returns the path to mount for a bind of `app`, if the app may mount it. Jobs may use every bind,
-    /// because a user who can start one can also change every app.
+    /// Returns the path to mount for a bind of `app`, if the app may mount it. A job outside a project may use
+    /// every bind, because a user who can start one can also change every app.
     pub(crate) fn bound_path(&self, app: &AppId, path: &str, writable: bool) -> Option<PathBuf> {
-        let group = app.as_str().rsplit_once('/').map(|(group, _)| group);
+        let of_project = bramble_core::model::job_scope(app.as_str());
+        let group =
+            of_project.as_deref().unwrap_or(app.as_str()).rsplit_once('/').map(|(group, _)| group);
+        let is_unconfined = app.owner().is_job() && of_project.is_none();
         self.permitted(path, Purpose::Task, |owner, bind| {
-            (app.owner().is_job() || Some(owner) == group) && (bind.writable || !writable)
+            (is_unconfined || Some(owner) == group) && (bind.writable || !writable)
         })
     }
 

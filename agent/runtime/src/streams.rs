@@ -147,7 +147,21 @@ impl Streams {
                 write_frame(send, &StreamReply::Ready).await?;
                 images::load(&self.images, receive, &Naming::default(), send).await
             }
-            StreamRequest::LoadNamed { name, file, reserved } => {
+            StreamRequest::DescribeFiles { reference } => {
+                let layer = self.images.lowest_layer(&reference).await;
+                let base = layer.and_then(|(directory, diff_id, bytes)| {
+                    let list = crate::disk_bound::call(|| {
+                        crate::volumes::local_files::base_list(&directory)
+                    })?;
+                    Some(bramble_protocol::native::FilesBase {
+                        list,
+                        layer: Some((diff_id, bytes)),
+                    })
+                });
+                write_frame(send, &StreamReply::Ready).await?;
+                Ok(bramble_net::write_chunked(send, &base).await?)
+            }
+            StreamRequest::LoadNamed { name, file, reserved, keeps_replaced } => {
                 // The user of one group must not replace the images of others.
                 let is_exclusive =
                     name.as_deref().and_then(bramble_core::model::project_of_image).is_some();
@@ -164,6 +178,7 @@ impl Streams {
                     name,
                     is_exclusive,
                     reserved,
+                    keeps_replaced,
                     file: file.as_deref().and_then(Naming::from_file_name),
                 };
                 write_frame(send, &StreamReply::Ready).await?;

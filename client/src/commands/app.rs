@@ -34,6 +34,10 @@ pub enum AppCommand {
     Update(deployment::updates::UpdateArgs),
     /// Roll back an app or a project to an earlier version
     Rollback(deployment::rollback::RollbackArgs),
+    /// Replicate the volumes of an app or a project, so that it survives the loss of its node
+    ///
+    /// Prints the disk space and the pause, and asks on a terminal. Failover is automatic with three voters.
+    Protect(deployment::protect::ProtectArgs),
     /// List an app's versions
     Versions(workloads::versions::VersionsArgs),
     /// Show an app's change history
@@ -100,6 +104,7 @@ pub async fn app(client: &Client, global: &GlobalArgs, command: AppCommand) -> R
         AppCommand::Shortcut(command) => Box::pin(shortcut(client, global, command)).await,
         AppCommand::Outdated(args) => deployment::updates::outdated(client, global, args).await,
         AppCommand::Update(args) => deployment::updates::update(client, global, args).await,
+        AppCommand::Protect(args) => Box::pin(deployment::protect::app(client, global, args)).await,
         AppCommand::Rollback(args) => {
             explained(
                 client,

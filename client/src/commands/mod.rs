@@ -9,11 +9,11 @@ mod cluster;
 mod data;
 mod deployment;
 mod diagnostics;
-mod launch_retries;
+
 mod listings;
 mod node;
 mod os;
-mod stranded;
+
 mod terminal;
 mod time_arg;
 mod wait;

@@ -1,6 +1,7 @@
 //! The grammar of the command line: `bramble NOUN VERB`, with Docker's shortcuts for everyday commands.
 
 pub mod completion;
+mod docker;
 mod docker_compose;
 pub mod spellings;
 
@@ -31,7 +32,12 @@ pub fn parse(root: fn() -> Command) -> ArgMatches {
     let root = root.mut_subcommands(|command| {
         if command.get_name() == "compose" { docker_compose::extend(command) } else { command }
     });
-    let matches = help::with_groups(spellings::with_suggestions(root)).get_matches_from(arguments);
+    let parsed =
+        help::with_groups(spellings::with_suggestions(root)).try_get_matches_from(&arguments);
+    let matches = parsed.unwrap_or_else(|error| match docker::refusal(&error, &arguments) {
+        Some(message) => clap::Error::raw(error.kind(), message).exit(),
+        None => error.exit(),
+    });
     if let Some(message) = docker_compose::refusal(&matches) {
         clap::Error::raw(clap::error::ErrorKind::UnknownArgument, message).exit();
     }

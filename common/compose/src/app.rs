@@ -124,6 +124,8 @@ pub(crate) struct AppDraft {
     pub secret_uploads: Vec<(SecretUpload, String)>,
     pub constraints: Vec<Vec<String>>,
     pub build: Option<Build>,
+    pub schedule: Option<crate::Schedule>,
+    pub is_protected: bool,
     /// The fields from `x-bramble`, as a JSON merge patch for the app.
     pub overrides: Map<String, Value>,
     pub notes: Notes,

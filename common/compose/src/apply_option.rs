@@ -118,6 +118,9 @@ impl AppDraft {
             "restart" if value == "no" || value.starts_with("on-failure") => {
                 self.lifecycle.finishes = Some(format!("{location} {value}"));
                 self.lifecycle.never_restarts = value == "no";
+                if value.contains(':') {
+                    self.notes.add(format!("{location} {value}: the number of retries is not limited, but their delay grows"));
+                }
             }
             "restart" => self.lifecycle.always_restarts = true,
             _ => self.apply_flag(name, flag(value).ok_or_else(|| invalid("true or false"))?),

@@ -99,6 +99,10 @@ impl Cluster {
         self.projects.projects.get(group).map(|project| &project.spec)
     }
 
+    pub fn mounts_host_path(&self, path: &str) -> bool {
+        self.deployed().flat_map(DeployedApp::mounts).any(|mount| mount["hostPath"] == path)
+    }
+
     /// Returns the paths that the services of a group bind.
     pub fn bound_paths<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a str> {
         self.services(group).flat_map(DeployedApp::bound_paths)
@@ -188,6 +192,14 @@ impl<'a> DeployedApp<'a> {
 
     pub(crate) fn has_persistent_volumes(self) -> bool {
         self.mounts().any(|mount| mount["persistent"].is_object())
+    }
+
+    /// Returns whether the app has a persistent volume, or writes to a host path.
+    pub(crate) fn writes_data(self) -> bool {
+        let is_written = |mount: &Value| mount["hostPath"].is_string() && mount["mode"] != "RO";
+        self.has_persistent_volumes()
+            || self.mounts().any(is_written)
+            || self.external(PROVIDER_BIND).any(|(_, is_writable)| is_writable)
     }
 
     /// Returns the name of each external volume of a provider, and whether it is writable.

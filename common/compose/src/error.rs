@@ -43,12 +43,12 @@ pub enum Refusal {
     )]
     ForeignGroup { group: String, owner: String },
     #[error(
-        "/{group} has different services than this file and may be another project. To update it, add \
-         `--project-name {group}`; to deploy separately, add `--project-name {other}`"
+        "/{group} has data, and its services differ from those of these files, so it may be another project. To \
+         replace it, add `--project-name {group} --force`; to deploy separately, choose another name"
     )]
-    OtherServices { group: String, other: String },
+    OtherServices { group: String },
     #[error(
-        "/{group} has volume data and was deployed from {directory}, so it may be another project. To update it, \
+        "/{group} has data and was deployed from {directory}, so it may be another project. To update it, \
          add `--project-name {group}`; to deploy separately, set `name` in the file"
     )]
     OtherDirectory { group: String, directory: String },
@@ -68,7 +68,7 @@ pub enum Refusal {
     )]
     DataElsewhere { app: String, host_use: String, node: String, volume: String, owner: String },
     #[error(
-        "the project binds local paths, so it must be deployed as root on {0}, or edited in the web UI. If \
+        "the project binds local paths on {0}, so a new one must be deployed as root there. If \
          another node has replaced that one, run `{remedy}` first",
         remedy = self.remedy()
     )]

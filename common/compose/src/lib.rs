@@ -63,20 +63,24 @@ pub use build::Build;
 pub use cluster::{Cluster, ExistingVolume, PathUse, Storage, source_path};
 pub use declaration::{SecretUpload, Source};
 pub use error::{Refusal, TranslateError};
+pub use extension::Schedule;
 pub use facts::Facts;
 pub use image_volumes::{IMAGE_VOLUME_MIB, missing_image_volumes};
 pub use load::{Lookup, Project, ReadFile, Sources, parse_env_file};
-pub use planner::{Identity, Naming, Options, Plan, Request, plan};
+pub use planner::{Identity, Naming, Options, Plan, Request, ScheduledService, plan};
 pub use port_checks::check_start;
-pub use revisions::{follow_replaced_node, keep_persistent_volumes, was_rebuilt, writes_data_of};
+pub use revisions::{
+    follow_replaced_node, keep_persistent_volumes, mounts_volume, was_rebuilt, writes_data_of,
+};
 pub use storage::{Files, PlannedVolume, Resources, missing_source};
-pub use stored::{load_stored, position};
+pub use stored::{load_sent, load_stored, position};
 pub use translate::Input;
 
 use app::AppDraft;
 use bramble_core::model::Permission;
 use notes::Notes;
 use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Translated apps, with notes for the user.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -95,6 +99,10 @@ pub struct Translation {
     pub builds: Vec<Build>,
     /// The volumes, files and secrets to create before the apps are deployed.
     pub resources: Resources,
+    /// By app ID.
+    pub schedules: BTreeMap<String, Schedule>,
+    /// The apps that ask for their volumes to be replicated.
+    pub protected: BTreeSet<String>,
 }
 
 impl Translation {
@@ -247,8 +255,19 @@ fn finish(
     let builds = drafts.iter().filter_map(|draft| draft.build.clone()).collect();
     let obstacles = obstacles::take_from(&mut notes, cluster);
     let warnings = notes.warnings();
-    let translation =
-        Translation { apps, notes: notes.sentences(), warnings, always_pulled, builds, resources };
+    let schedules = drafts.iter().filter_map(|it| Some((it.id(), it.schedule.clone()?))).collect();
+    let protected = drafts.iter().filter(|draft| draft.is_protected).map(AppDraft::id).collect();
+    let notes = notes.sentences();
+    let translation = Translation {
+        apps,
+        notes,
+        warnings,
+        always_pulled,
+        builds,
+        resources,
+        schedules,
+        protected,
+    };
     Ok(Translated { translation, drafts, obstacles })
 }
 

@@ -17,7 +17,24 @@ impl Project {
     pub fn local_paths(&self) -> Result<Option<LocalPaths>, TranslateError> {
         let mode = self.root.get("x-bramble").and_then(|extension| extension.get("local_paths"));
         let mode = mode.map(|mode| mode.text().unwrap_or_default().parse()).transpose();
-        mode.map_err(|problem| TranslateError::at("x-bramble.local_paths", problem))
+        let mode = mode.map_err(|problem| TranslateError::at("x-bramble.local_paths", problem))?;
+        match (mode, self.is_protected()?) {
+            (Some(LocalPaths::Bind), true) => Err(TranslateError::at(
+                "x-bramble.protect",
+                "bound paths cannot be replicated. Remove local_paths",
+            )),
+            (_, true) => Ok(Some(LocalPaths::Copy)),
+            (mode, false) => Ok(mode),
+        }
+    }
+
+    /// Returns whether `x-bramble` asks for the volumes of all services to be replicated.
+    ///
+    /// # Errors
+    /// The value is invalid.
+    pub fn is_protected(&self) -> Result<bool, TranslateError> {
+        let extension = self.root.get("x-bramble");
+        extension.map_or(Ok(false), |extension| crate::extension::protects(extension, "x-bramble"))
     }
 }
 

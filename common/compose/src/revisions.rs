@@ -48,6 +48,10 @@ pub fn was_rebuilt(earlier: &Value, latest: &Value) -> bool {
             .is_some_and(|(old, new)| old != new)
 }
 
+pub fn mounts_volume(app: &Value, name: &str) -> bool {
+    DeployedApp(app).mounts_volume(name)
+}
+
 /// Returns whether two definitions write to the same volume or host path.
 pub fn writes_data_of(app: &Value, other: &Value) -> bool {
     written(DeployedApp(app)).any(|own| written(DeployedApp(other)).any(|source| source == own))

@@ -59,6 +59,7 @@ pub struct Files {
     pub app: String,
     pub container_path: String,
     pub source: Source,
+    pub read_only: bool,
 }
 
 /// Returns the paths that a draft may read from the client.
@@ -371,7 +372,12 @@ impl Resolver<'_> {
         let name = self.storage.local.sent.get(&source.key()).cloned().unwrap_or_default();
         let volume = Volume::External { provider, name, read_only, options: BTreeMap::new() };
         draft.volumes.insert(target.into(), volume);
-        self.resources.files.push(Files { app: draft.id(), container_path: target.into(), source });
+        self.resources.files.push(Files {
+            app: draft.id(),
+            container_path: target.into(),
+            source,
+            read_only,
+        });
     }
 
     fn named(

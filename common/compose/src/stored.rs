@@ -16,6 +16,19 @@ pub fn load_stored(
     name: &str,
     services: &[String],
 ) -> Result<Project, TranslateError> {
+    load_sent(source, Some(name), name, services)
+}
+
+/// Like [`load_stored`], for the source of a directory. `name` overrides the project's own.
+///
+/// # Errors
+/// A file is missing or invalid.
+pub fn load_sent(
+    source: &ProjectSource,
+    name: Option<&str>,
+    directory_name: &str,
+    services: &[String],
+) -> Result<Project, TranslateError> {
     let text = |path: &str| {
         source
             .files
@@ -34,8 +47,8 @@ pub fn load_stored(
         env_files: &source.env_files,
         profiles: &source.profiles,
         services,
-        name: Some(name),
-        directory_name: name,
+        name,
+        directory_name,
         variable: &|name| source.variables.get(name).cloned(),
         read: Some(&|path| text(path).map(|text| text.clone().into_bytes())),
     })

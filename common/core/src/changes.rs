@@ -43,6 +43,8 @@ impl Changes {
             | Command::StopRuns { .. }
             | Command::Kv(_)
             | Command::ChangeFramework { .. } => {}
+            Command::ChangeOperation { id, .. }
+                if state.project_operations.get(id).is_some_and(|it| it.desired.is_up()) => {}
             // After a leader change, every agent registers again.
             Command::RegisterAgent { agent } if is_registered(state, agent) => {}
             _ => self.apps = Scope::All,

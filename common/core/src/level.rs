@@ -32,6 +32,8 @@ pub enum Gate {
     KnownData,
     /// The cluster has middlewares, which routes name.
     Middlewares,
+    /// A project has a desired state, jobs and revisions with files, and app versions record loaded images.
+    ProjectOperations,
 }
 
 impl Gate {

@@ -344,6 +344,7 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
         only_reports_health: app.policy().only_reports_health(),
         secret_files: app.policy().secret_files(),
         required_paths: required_paths(app),
+        pending_files: <_>::default(),
         network_of: task.network_of.clone(),
         layer: instance.layer.as_ref().map(|layer| layer.id.clone()),
     }

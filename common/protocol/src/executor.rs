@@ -117,6 +117,9 @@ pub struct ExecutorSpec {
     /// Network shares to mount in the executor's mount namespace.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shares: Vec<ShareMount>,
+    /// The layers of each files image that has several, topmost first, by its mount point.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub layered_files: std::collections::BTreeMap<String, Vec<String>>,
     /// The layers of files images that the container mounts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mounted_layers: Vec<String>,

@@ -463,6 +463,9 @@ pub enum StreamRequest {
         /// The load fails if an image would get one of these names.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         reserved: Vec<String>,
+        /// An image that loses its name stays under its digest.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        keeps_replaced: bool,
     },
     /// Removes images by reference. The reply is followed by one `Vec<String>` frame with the
     /// references that existed.
@@ -514,6 +517,8 @@ pub enum StreamRequest {
     LendScratch,
     /// The reply is followed by [`crate::logs::LogFrame`]s.
     QueryLogs(crate::logs::LogQuery),
+    /// The reply is followed by an `Option<FilesBase>` in chunked frames, for the lowest layer of a files image.
+    DescribeFiles { reference: String },
     /// Tests settings against a registry, or the URL of a mirror. A failure is [`StreamReply::Failed`].
     CheckRegistry { server: String, access: Box<RegistryAccess> },
 }

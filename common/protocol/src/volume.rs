@@ -61,11 +61,15 @@ pub enum VolumeRequest {
     },
     /// The master sends a list of paths, and receives a `Result<VolumeFiles, String>`, both in chunked frames.
     InspectFiles,
+    /// Only a leader of the previous release sends this.
     /// The master sends a tar archive with changed files, and empty data once no task uses the volume. The
     /// agent then applies the changes, and sends a [`VolumeOutcome`] frame.
     UpdateFiles,
     /// Like a read-only `Lend`, for a local copy that later writes do not change.
     LendCopy,
+    /// The master sends a [`crate::native::FileList`] in chunked frames, which becomes the list of sent files. It
+    /// receives a [`VolumeOutcome`] frame.
+    RecordFiles,
 }
 
 /// The snapshot that a request has created, if any, or the reason why it failed.

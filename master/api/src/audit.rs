@@ -44,13 +44,18 @@ pub(crate) struct AuditNotes(Arc<Mutex<Notes>>);
 #[derive(Default)]
 struct Notes {
     names: Vec<String>,
-    has_deployed: bool,
+    /// Set if other entries stand for the request, or if it was only a step towards a later one.
+    is_omitted: bool,
     is_rollback: bool,
 }
 
 impl AuditNotes {
     pub(crate) fn mark_rollback(&self) {
         self.0.lock().is_rollback = true;
+    }
+
+    pub(crate) fn omit(&self) {
+        self.0.lock().is_omitted = true;
     }
 
     /// Names an object that the path does not show.
@@ -106,7 +111,7 @@ impl<'a> AuditGuard<'a> {
 impl Drop for AuditGuard<'_> {
     fn drop(&mut self) {
         let (call, notes) = (self.call, std::mem::take(&mut *self.call.audit.0.lock()));
-        let Some(actor) = self.actor.take().filter(|_| !notes.has_deployed) else { return };
+        let Some(actor) = self.actor.take().filter(|_| !notes.is_omitted) else { return };
         let mut line = format!("{} {}", call.method, call.path);
         if !notes.names.is_empty() {
             line += &format!(" ({})", notes.names.join(", "));
@@ -137,7 +142,7 @@ pub(crate) fn record_deployments(call: &RequestContext, events: &[Event]) {
                     (_, Some(_)) => Activity::Deployed,
                     (_, None) => Activity::Deleted,
                 };
-            call.audit.0.lock().has_deployed = true;
+            call.audit.omit();
             record(call, actor.clone(), Record::of(&id, activity));
         }
     }

@@ -255,6 +255,14 @@ pub(super) fn permit_name(call: &RequestContext, name: &str) -> Result<(), ApiEr
     call.shared.api.store.read(|state| Confinement { state, login }.inputs(name))
 }
 
+/// Checks that the client may change something at a path. The command decides what it may change there.
+///
+/// # Errors
+/// The user lacks the permission.
+pub(super) fn permit_scope(call: &RequestContext, path: &str) -> Result<(), ApiError> {
+    call.principal.limits().map_or(Ok(()), |login| permit_path(login, path))
+}
+
 /// Checks that the client has `role` for everything that shares a key space.
 ///
 /// # Errors
@@ -337,7 +345,9 @@ fn require_role(login: &Login, role: Role, path: &str) -> Result<(), ApiError> {
 fn permission_denied(login: &Login, role: Role, path: &str) -> ApiError {
     // Jobs and frameworks belong to no group, so only a role for the whole cluster covers them.
     let id = AppId::new(path);
-    let scope = if id.owner().is_app() { path } else { CLUSTER_SCOPE };
+    let of_project = bramble_core::model::job_scope(path);
+    let scope =
+        of_project.as_deref().unwrap_or(if id.owner().is_app() { path } else { CLUSTER_SCOPE });
     let is_deployer = login.permissions.values().max() == Some(&Role::Deploy);
     let needed = match role {
         Role::View => "view",
@@ -354,7 +364,7 @@ fn permission_denied(login: &Login, role: Role, path: &str) -> ApiError {
     {
         place += &format!(
             ", but has a role for {group}. Use that group instead: in the name of an app or secret ({group}/NAME), as the \
-             name of a project, or as the group of a volume. Jobs and foreground runs belong to no group"
+             name of a project, or as the group of a volume. Jobs and foreground runs belong to no group, except for those of a Compose project"
         );
     }
     ApiError::PermissionDenied { user: login.name.clone(), needed, place }

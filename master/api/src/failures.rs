@@ -18,6 +18,12 @@ pub(crate) fn volume_failure(error: StreamError) -> ApiError {
     response(&error, error.is_retryable())
 }
 
+impl From<LeaderError> for ApiError {
+    fn from(error: LeaderError) -> Self {
+        response(&error, error.is_retryable())
+    }
+}
+
 impl From<FullBackupError> for ApiError {
     fn from(error: FullBackupError) -> Self {
         response(&error, error.is_retryable())

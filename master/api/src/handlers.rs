@@ -74,7 +74,11 @@ handlers! {
     ListAppImages => |call, _, _| Ok(native::image_updates::list(call)),
     UpdateAppImages => |call, op, _| native::image_updates::update(call, &app_id(&op.app), &op).await,
     ListProjects => |call, _, _| Ok(native::projects::list(call)),
-    ApplyProject => |call, op, content| native::projects::apply(call, op, native::parse(call, content.body).await?).await,
+    DeployProject => |call, op, content| native::projects::up(call, op, native::parse(call, content.body).await?).await,
+    ControlServices => |call, op, content| native::projects::control(call, op, native::parse(call, content.body).await?).await,
+    ProtectServices => |call, op, content| native::projects::protect(call, op, native::parse(call, content.body).await?).await,
+    FindProject => |call, _, content| native::projects::find(call, native::parse(call, content.body).await?).await,
+    AwaitOutcome => |call, _, content| native::outcome(call, native::parse(call, content.body).await?).await,
     ChangeProject => |call, op, content| native::projects::patch(call, &op.project, native::parse(call, content.body).await?).await,
     RemoveProject => |call, op, _| native::projects::remove(call, &op.project).await,
     GetProjectSource => |call, op, _| native::projects::source(call, &op),
@@ -92,10 +96,7 @@ handlers! {
     CancelVolumeOperation => |call, op, _| volumes::cancel(call, &op.volume).await,
     ExportVolume => |call, op, _| volumes::export(call, &op.volume, op.snapshot.as_deref()).await,
     ImportVolume => |call, op, content| volumes::import(call, &op.volume, content.body, op.node.as_deref()).await,
-    InspectVolumeFiles => |call, op, content| volumes::inspect_files(call, &op.volume, content.body).await,
-    UpdateVolumeFiles => |call, op, content| {
-        volumes::update_files(call, &op.volume, content.body, op.pause.unwrap_or(true)).await
-    },
+
     TakeSnapshot => |call, op, _| volumes::take_snapshot(call, &op.volume).await,
     RemoveSnapshot => |call, op, _| volumes::remove_snapshot(call, &op.volume, &op.snapshot).await,
     GetVolume => |call, op, _| volumes::get(call, &op.volume, op.usage.unwrap_or(true)).await,
@@ -205,7 +206,7 @@ handlers! {
     PutKey => |call, op, content| kv::write(call, (&op.space, &op.key), content.body).await,
     DeleteKey => |call, op, content| kv::write(call, (&op.space, &op.key), content.body).await,
     WatchKeys => |call, op, _| kv::watch(call, &op),
-    RunOnce => |call, _, content| jobs::run_once(call, content.body).await,
+    RunOnce => |call, op, content| jobs::run_once(call, op.project.as_deref(), content.body).await,
 
     GetRoot => |_, _, _| Ok(static_pages::root()),
     GetHelp => |_, _, _| Ok(static_pages::help()),

@@ -110,8 +110,13 @@ pub async fn resolve_all(
 async fn resolve(leader: &Leader, image: String, policy: PullPolicy) -> ResolvedImage {
     let connected = leader.streams.trusted();
     let (mut agents, known, is_loaded) = leader.store.read(|state| {
-        let known = state.pulled_digest(&image).map(|digest| pinned_reference(&image, digest));
-        (likely_holders(state, &image, connected), known, !state.image_digests(&image).is_empty())
+        let is_loaded = !state.image_digests(&image).is_empty();
+        let pulled = if is_loaded { None } else { state.pulled_digest(&image) };
+        (
+            likely_holders(state, &image, connected),
+            pulled.map(|digest| pinned_reference(&image, digest)),
+            is_loaded,
+        )
     });
     // Without a registry, only a node that has the image can describe it.
     let name = qualified_name(&image);
@@ -240,7 +245,7 @@ async fn check_volumes(leader: &Leader, app: &App) -> Result<(), UpdateError> {
     }
     let mut missing = missing_image_volumes(&definition, new.volumes);
     let running = leader.store.read(|state| {
-        state.recorded_digest(app, &image).map(|digest| pinned_reference(&image, digest))
+        state.recorded_digest(app, &image).map(|_| state.reference_to_run(app, &image))
     });
     // A definition that was written as JSON may omit volumes on purpose.
     if let Some(running) = running.filter(|_| !missing.is_empty()) {

@@ -3,13 +3,14 @@
 use super::compose_files::project;
 use super::local_paths::{compose, started};
 use super::project_record::SERVICE;
-use bramble_tests::{Node, e2e, succeed};
+use bramble_tests::{Node, e2e, eventually, succeed};
+use nix::sys::signal::Signal;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 const STEPS: usize = 30;
@@ -90,6 +91,68 @@ fn up(node: &Node, words: &[&str]) -> bool {
     succeed(compose(node, &directory, words));
     assert_eq!((tasks(node), node.get("/v1/bramble/projects")), (after, records));
     true
+}
+
+/// The services with their counts and variables, and the names of the volumes.
+fn summary(node: &Node) -> Value {
+    let apps = node.get("/v2/apps")["apps"].take();
+    let apps = apps
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|app| json!([app["id"], app["instances"], app["env"]["MODE"]]));
+    json!([Vec::from_iter(apps), volumes(node).values().collect::<BTreeSet<_>>()])
+}
+
+#[e2e(full, seconds = 90)]
+fn an_interrupted_command_has_no_effect_or_completes() {
+    let mut node = started("n1");
+    let commands = select(&["up -d", "stop", "down", "down --volumes"][..]);
+    let steps = vec((commands, 0..250u64, any::<bool>()), 24)
+        .new_tree(&mut TestRunner::default())
+        .unwrap()
+        .current();
+    for (number, (line, delay_ms, kills_leader)) in steps.into_iter().enumerate() {
+        let write = |node: &Node, mode: &str| {
+            let service = |name: &str, after: &str| {
+                format!(
+                    "  {name}: {{{SERVICE}, volumes: ['{name}:/d'], environment: [MODE={mode}], depends_on: [{after}]}}\n"
+                )
+            };
+            let services = [service("a", ""), service("b", "a"), service("c", "b")].concat();
+            project(
+                node,
+                &[(
+                    "compose.yaml",
+                    &format!("services:\n{services}volumes: {{a: {{}}, b: {{}}, c: {{}}}}"),
+                )],
+            )
+        };
+        succeed(compose(&node, &write(&node, "old"), &["up", "-d"]));
+        let before = summary(&node);
+        let apps =
+            |count, mode| ["a", "b", "c"].map(|name| json!([format!("/shop/{name}"), count, mode]));
+        let completed = match line {
+            "up -d" => json!([apps(1, "new"), before[1]]),
+            "stop" => json!([apps(0, "old"), before[1]]),
+            "down" => json!([[], before[1]]),
+            _ => json!([[], []]),
+        };
+        let mut client =
+            compose(&node, &write(&node, "new"), &Vec::from_iter(line.split(' '))).spawn().unwrap();
+        // The delay selects the point of the interruption.
+        std::thread::sleep(std::time::Duration::from_millis(delay_ms));
+        client.kill().unwrap();
+        client.wait().unwrap();
+        if kills_leader {
+            node.stop(Signal::SIGKILL);
+            node.up();
+        }
+        eventually(&format!("step {number}, {line}, to have no effect or to complete"), || {
+            node.deployed();
+            [&before, &completed].contains(&&summary(&node)).then_some(())
+        });
+    }
 }
 
 #[e2e(seconds = 60)]

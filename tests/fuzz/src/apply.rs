@@ -103,6 +103,7 @@ fn commands(cluster: &mut TestCluster, choices: &mut Choices<'_>) -> Vec<Command
                 force,
                 replaces,
                 project: None,
+                operation: None,
             }
         }
         5 => Command::EnforceRole { group: group(choices), enforce: choices.flag() },

@@ -7,10 +7,10 @@ use super::{ContainerDriver, image_failure};
 use crate::disk_bound;
 use crate::reconciler::{Progress, TerminalStatus};
 use crate::runtime::ExternalMount;
-use crate::volumes::{MountPoints, copy_files};
+use crate::volumes::{MountPoints, copy_files, local_files};
 use bramble_core::model::{
     Assignment, ExternalSource, FILE_VOLUME_ENTRY, FILE_VOLUME_SUFFIX, FILES_IMAGE_ENTRY,
-    NetworkShare, ShareProtocol, TaskSpec, Volume, VolumeMode, is_system_path,
+    NetworkShare, PendingFiles, ShareProtocol, TaskSpec, Volume, VolumeMode, is_system_path,
     missing_path_message,
 };
 use bramble_core::remedy::Operation;
@@ -96,12 +96,12 @@ pub(super) async fn wait_for_paths(
     }
 }
 
-/// Returns the layer of a files image, fetching it if necessary.
-async fn files_layer(
+/// Returns the layers of a files image, topmost first, fetching it if necessary.
+async fn files_layers(
     driver: &ContainerDriver,
     reference: &str,
     progress: Progress<'_>,
-) -> Result<PathBuf, TerminalStatus> {
+) -> Result<Vec<PathBuf>, TerminalStatus> {
     let fetched = driver.images.ensure(reference, &[], false, None, progress).await;
     let image = fetched.map_err(|error| image_failure(reference, &error))?;
     // A symlink would be resolved on the host.
@@ -109,12 +109,12 @@ async fn files_layer(
         let metadata = layer.join(FILES_IMAGE_ENTRY).symlink_metadata();
         metadata.is_ok_and(|metadata| metadata.is_dir() || metadata.is_file())
     };
-    match <[PathBuf; 1]>::try_from(image.layers) {
-        Ok([layer]) if is_mountable(&layer) => Ok(layer),
-        _ => Err(TerminalStatus::error(format!(
-            "{reference} is not a files image: it needs one layer with /{FILES_IMAGE_ENTRY}"
-        ))),
+    if (1..=2).contains(&image.layers.len()) && image.layers.iter().all(is_mountable) {
+        return Ok(image.layers);
     }
+    Err(TerminalStatus::error(format!(
+        "{reference} is not a files image: it needs one or two layers with /{FILES_IMAGE_ENTRY}"
+    )))
 }
 
 pub(super) async fn fetch_files_images(
@@ -124,10 +124,31 @@ pub(super) async fn fetch_files_images(
 ) -> Result<(), TerminalStatus> {
     for (_, _, source) in sources(spec) {
         if let ExternalSource::Files(reference) = source {
-            Box::pin(files_layer(driver, reference, progress)).await?;
+            Box::pin(files_layers(driver, reference, progress)).await?;
         }
     }
+    // The volume may have these files already, and then their image may be gone.
+    for files in spec.pending_files.values() {
+        let _needed_only_later = Box::pin(files_layers(driver, &files.image, progress)).await;
+    }
     Ok(())
+}
+
+/// Gives a volume the files that a project's deployment has sent for it.
+async fn update_files(
+    driver: &ContainerDriver,
+    live: &Path,
+    files: &PendingFiles,
+) -> Result<(), TerminalStatus> {
+    /// The services that share a volume start at the same time.
+    static UPDATING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _one_at_a_time = UPDATING.lock().await;
+    if disk_bound::call(|| local_files::has_list(live, &files.list_id)) {
+        return Ok(());
+    }
+    let layers = Box::pin(files_layers(driver, &files.image, &|_| {})).await?;
+    disk_bound::call(|| local_files::apply(&layers, live, files.on_conflict))
+        .map_err(|error| TerminalStatus::failed(error.describe()))
 }
 
 /// Returns the mounts by container path. Writable files are copied into `work_dir`.
@@ -143,6 +164,9 @@ pub(super) async fn resolve(
             ExternalSource::Named(named) => {
                 let Some(id) = spec.named_volumes.get(named.name) else { continue };
                 let directory = driver.volumes.ensure(id).map_err(failed)?;
+                if let Some(files) = spec.pending_files.get(named.name) {
+                    update_files(driver, &directory, files).await?;
+                }
                 match named
                     .name
                     .ends_with(FILE_VOLUME_SUFFIX)
@@ -189,13 +213,22 @@ pub(super) async fn resolve(
                 )));
             }
             ExternalSource::Files(reference) => {
-                let mut root = files_layer(driver, reference, &|_| {}).await?;
-                if mode == VolumeMode::ReadWrite {
-                    let copy = work_dir.join(format!("files-{}", mounts.len()));
-                    copy_files(&root, &copy).await.map_err(failed)?;
-                    root = copy;
-                }
-                ExternalMount::Files { root }
+                let layers = files_layers(driver, reference, &|_| {}).await?;
+                let own = work_dir.join(format!("files-{}", mounts.len()));
+                let root = match (&layers[..], mode) {
+                    ([layer], VolumeMode::ReadWrite) => {
+                        copy_files(layer, &own).await.map_err(failed)?;
+                        own
+                    }
+                    (_, VolumeMode::ReadWrite) => {
+                        let problem =
+                            format!("{reference} has two layers, so it must be mounted read-only");
+                        return Err(TerminalStatus::error(problem));
+                    }
+                    ([layer], _) => layer.clone(),
+                    _ => own,
+                };
+                ExternalMount::Files { root, layers }
             }
             ExternalSource::Loan(path) if driver.volumes.is_lent(Path::new(path)) => {
                 ExternalMount::Volume { directory: path.into(), populate: false }

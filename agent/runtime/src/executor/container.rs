@@ -77,6 +77,7 @@ pub fn create(
     let identity = identity(spec, &root)?;
     let files = secrets::write_to_tmpfs(&secrets, &identity, task_dir)?;
     super::shares::mount_all(spec, &secrets, task_dir)?;
+    super::rootfs::mount_files(&spec.layered_files, task_dir)?;
     // Held open until the container has joined the namespace.
     let network = spec.network_of.map(Network::open).transpose()?;
     let config = complete_config(spec, &identity, &root, &files, network.as_ref())?;

@@ -6,6 +6,7 @@ use bramble_protocol::executor::RootFs;
 use libcontainer::oci_spec::runtime::Spec;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use rustix::fs::OFlags;
+use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -41,8 +42,44 @@ pub fn unmount_root(rootfs: &RootFs) {
     }
 }
 
-/// mount(2) limits options to one page and splits them at `:` and `,`. Referring to layers through
-/// short relative symlinks makes 127 layers fit, whatever their paths contain.
+/// Mounts the layers of files images read-only.
+///
+/// # Errors
+/// As [`mount_root`].
+pub fn mount_files(
+    layered: &BTreeMap<String, Vec<String>>,
+    task_dir: &Path,
+) -> Result<(), ExecutorError> {
+    for (index, (mountpoint, layers)) in layered.iter().enumerate() {
+        let links_dir = task_dir.join(format!("f{index}"));
+        fs::create_dir_all(mountpoint)
+            .map_err(|source| write_error(mountpoint.as_ref(), source))?;
+        let options = link_layers(layers, &links_dir)?;
+        in_directory(&links_dir, || overlay(&options, mountpoint)).map_err(|source| {
+            ExecutorError::Overlay { layers: layers.len(), mountpoint: mountpoint.clone(), source }
+        })?;
+    }
+    Ok(())
+}
+
+/// Returns the option `lowerdir`. mount(2) limits options to one page and splits them at `:` and `,`. Referring to
+/// layers through short relative symlinks makes 127 layers fit, whatever their paths contain.
+fn link_layers(layers: &[String], links_dir: &Path) -> Result<String, ExecutorError> {
+    fs::create_dir_all(links_dir).map_err(|source| write_error(links_dir, source))?;
+    let numbered: Vec<String> = (0..layers.len()).map(|n| format!("{n:x}")).collect();
+    for (target, link) in layers.iter().zip(&numbered) {
+        let link = links_dir.join(link);
+        symlink(target, &link).map_err(|source| write_error(&link, source))?;
+    }
+    Ok(format!("lowerdir={}", numbered.join(":")))
+}
+
+fn in_directory(directory: &Path, mount: impl FnOnce() -> nix::Result<()>) -> nix::Result<()> {
+    nix::unistd::chdir(directory)?;
+    let mounted = mount();
+    nix::unistd::chdir("/").and(mounted)
+}
+
 fn mount_overlay(
     layers: &[String],
     upper: &str,
@@ -52,40 +89,38 @@ fn mount_overlay(
     task_dir: &Path,
 ) -> Result<(), ExecutorError> {
     let links_dir = task_dir.join("l");
-    for dir in [links_dir.as_path(), Path::new(upper), Path::new(work_dir), Path::new(mountpoint)] {
+    let base = link_layers(layers, &links_dir)? + ",upperdir=u,workdir=w";
+    for dir in [Path::new(upper), Path::new(work_dir), Path::new(mountpoint)] {
         fs::create_dir_all(dir).map_err(|source| write_error(dir, source))?;
     }
     // This directory becomes the container's `/`, which every user must be able to read.
     let permissions = fs::Permissions::from_mode(0o755);
     fs::set_permissions(upper, permissions)
         .map_err(|source| write_error(Path::new(upper), source))?;
-    let numbered: Vec<String> = (0..layers.len()).map(|n| format!("{n:x}")).collect();
-    let targets = layers.iter().map(String::as_str).chain([upper, work_dir]);
-    let links = numbered.iter().map(String::as_str).chain(["u", "w"]);
-    for (target, link) in targets.zip(links) {
+    for (target, link) in [(upper, "u"), (work_dir, "w")] {
         let link = links_dir.join(link);
         symlink(target, &link).map_err(|source| write_error(&link, source))?;
     }
-    let base = format!("lowerdir={},upperdir=u,workdir=w", numbered.join(":"));
+
     let failed = |source| ExecutorError::Overlay {
         layers: layers.len(),
         mountpoint: mountpoint.to_string(),
         source,
     };
-    let root_dir = PathBuf::from("/");
-    nix::unistd::chdir(&links_dir).map_err(failed)?;
+
     // `volatile` skips every sync to the SD card, which suits an upper layer that is removed with
     // its task. Kernels before 5.10 do not support the option.
-    let mounted = if is_retained {
-        overlay(&base, mountpoint)
-    } else {
-        overlay(&format!("{base},volatile"), mountpoint).or_else(|error| match error {
-            nix::Error::EINVAL => overlay(&base, mountpoint),
-            other => Err(other),
-        })
+    let mount = || {
+        if is_retained {
+            overlay(&base, mountpoint)
+        } else {
+            overlay(&format!("{base},volatile"), mountpoint).or_else(|error| match error {
+                nix::Error::EINVAL => overlay(&base, mountpoint),
+                other => Err(other),
+            })
+        }
     };
-    nix::unistd::chdir(&root_dir).map_err(failed)?;
-    mounted.map_err(failed)
+    in_directory(&links_dir, mount).map_err(failed)
 }
 
 fn overlay(options: &str, mountpoint: &str) -> nix::Result<()> {

@@ -57,6 +57,31 @@ impl Images {
         Ok(resolved(Some(digest.to_string()), platform.to_string(), config))
     }
 
+    /// Returns the directory, the diff ID and the size of a local image's lowest layer.
+    pub async fn lowest_layer(&self, name: &str) -> Option<(std::path::PathBuf, String, u64)> {
+        let (store, reference) = (Arc::clone(&self.store), name.parse().ok()?);
+        let find = move || {
+            let image = store.find(&reference)?;
+            let layer = image.layers.first()?;
+            Some((store.layer_dirs(&image).pop()?, layer.diff_id.to_string(), layer.unpacked_bytes))
+        };
+        tokio::task::spawn_blocking(find).await.ok()?
+    }
+
+    /// Finds a loaded image on this node that has lost its name to a later one.
+    pub(super) async fn replaced(
+        &self,
+        reference: &ImageReference,
+        digests: &[String],
+    ) -> Result<Option<super::ImageOnDisk>, ImageError> {
+        for digest in digests {
+            if let Some(image) = self.local(&reference.at_digest(digest.parse()?)).await? {
+                return Ok(Some(image));
+            }
+        }
+        Ok(None)
+    }
+
     /// Lists an image that was fetched as `TAG@DIGEST` under its tag, as users expect, if that is free.
     pub async fn claim_tag(&self, pinned: &str) {
         let tag = pinned.split_once('@').and_then(|(tag, _)| tag.parse::<ImageReference>().ok());

@@ -246,6 +246,10 @@ impl Images {
         progress: Progress<'_>,
     ) -> Result<ImageOnDisk, ImageError> {
         let reference: ImageReference = reference.parse()?;
+        // An assignment outlives the name of its image.
+        if !force_pull && let Some(image) = self.replaced(&reference, digests).await? {
+            return Ok(image);
+        }
         if !force_pull && let Some(image) = self.local(&reference).await? {
             if matches_digests(&image, digests)
                 || self.refresh_from_peers(&reference, digests, progress).await?

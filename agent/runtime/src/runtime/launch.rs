@@ -54,9 +54,10 @@ pub enum ExternalMount {
         directory: PathBuf,
         populate: bool,
     },
-    /// The layer of a files image, or the task's own copy of it.
+    /// A files image, or the task's own copy of it. Several `layers` are mounted at `root`.
     Files {
         root: PathBuf,
+        layers: Vec<PathBuf>,
     },
     Share(ShareMount),
     DockerSocket,

@@ -186,8 +186,16 @@ pub fn shares(launch: &Launch) -> impl Iterator<Item = &ShareMount> {
 }
 
 pub fn files_roots(launch: &Launch) -> impl Iterator<Item = &PathBuf> {
+    launch.external.values().flat_map(|mount| match mount {
+        ExternalMount::Files { layers, .. } => &layers[..],
+        _ => &[],
+    })
+}
+
+/// Returns the files images that the executor must mount, and their mount points.
+pub fn layered_files(launch: &Launch) -> impl Iterator<Item = (&PathBuf, &Vec<PathBuf>)> {
     launch.external.values().filter_map(|mount| match mount {
-        ExternalMount::Files { root } => Some(root),
+        ExternalMount::Files { root, layers } if layers.len() > 1 => Some((root, layers)),
         _ => None,
     })
 }
@@ -295,7 +303,7 @@ fn volumes(
             Volume::External { container_path, mode, .. } => {
                 let source = match launch.external.get(container_path) {
                     Some(ExternalMount::Volume { directory, .. }) => directory.clone(),
-                    Some(ExternalMount::Files { root }) => root.join(FILES_IMAGE_ENTRY),
+                    Some(ExternalMount::Files { root, .. }) => root.join(FILES_IMAGE_ENTRY),
                     Some(ExternalMount::Share(share)) => share_mount_point(
                         task_dir,
                         shares(launch).take_while(|other| *other != share).count(),

@@ -109,6 +109,9 @@ impl Shared {
                 .any(|mount| *mount == ExternalMount::DockerSocket),
             shares: mounts::shares(&launch).cloned().collect(),
             mounted_layers: mounts::files_roots(&launch).map(|root| text(root)).collect(),
+            layered_files: mounts::layered_files(&launch)
+                .map(|(root, layers)| (text(root), layers.iter().map(|it| text(it)).collect()))
+                .collect(),
             builtin: launch.builtin.clone(),
             isolation: self.config.isolation,
             leased: task.disconnect.needs_lease(),

@@ -10,7 +10,10 @@ use bramble_core::model::{BYTES_PER_MIB, GROWN_FILE_BYTES_MIN, loop_file_bytes};
 use std::time::Duration;
 
 /// A file system with less than this share of free space grows by half.
-pub(super) const LOW_FREE_PERCENT: u64 = 25;
+const LOW_FREE_PERCENT: u64 = 25;
+/// A volume without a size also grows with less free space than this, which a task can fill between two checks.
+const FREE_BYTES_MIN: u64 = 384 * BYTES_PER_MIB;
+const GROWTH_STEP_BYTES: u64 = 32 * BYTES_PER_MIB;
 /// The largest loop file, in multiples of the usual one. It holds two copies with partly overwritten
 /// extents, and the changes of one round.
 const FILE_FACTOR_MAX: u64 = 3;
@@ -56,11 +59,12 @@ pub(super) async fn follow(volume: &Volume) {
     std::future::pending().await
 }
 
-/// Makes room for tasks, unless they have stored more than the volume's size.
+/// Makes room for tasks, unless they have stored more than the size that the user has given.
 pub(super) async fn extend_for_tasks(volume: &Volume) -> Result<bool, VolumeError> {
     let live = volume.store.live();
     let fits = larger_size(volume).is_some()
-        && blocking(move || Ok(crate::sandboxes::bytes_in(&live))).await? <= size_of(volume);
+        && (grows(volume)
+            || blocking(move || Ok(crate::sandboxes::bytes_in(&live))).await? <= size_of(volume));
     Ok(fits && extend(volume).await)
 }
 
@@ -68,15 +72,31 @@ fn size_of(volume: &Volume) -> u64 {
     volume.assignment.borrow().as_ref().map_or(0, |assignment| assignment.size_bytes)
 }
 
+fn grows(volume: &Volume) -> bool {
+    volume.assignment.borrow().as_ref().is_some_and(|assignment| assignment.grows)
+}
+
+/// Returns whether the file system should grow.
+pub(super) fn is_low(volume: &Volume) -> bool {
+    volume.store.space().is_ok_and(|space| {
+        space.free_percent() < LOW_FREE_PERCENT
+            || (grows(volume) && space.free_bytes < FREE_BYTES_MIN)
+    })
+}
+
 /// Returns the size to which the loop file should grow, if it is low on space and can grow.
 fn larger_size(volume: &Volume) -> Option<u64> {
     let (store, usual) = (&volume.store, loop_file_bytes(size_of(volume)));
-    let space = store.space().ok().filter(|space| space.free_percent() < LOW_FREE_PERCENT)?;
-    let current = store.file_bytes().max(space.total_bytes);
-    let bytes =
-        (current / 2 * 3).min(usual.saturating_mul(FILE_FACTOR_MAX)).max(GROWN_FILE_BYTES_MIN);
+    let current = store.file_bytes().max(store.space().ok()?.total_bytes);
     let spare = store.disk.space(&store.data).ok()?.free_bytes.saturating_sub(HOST_RESERVE_BYTES);
-    (bytes > current && bytes - current <= spare).then_some(bytes)
+    let bytes = if grows(volume) {
+        // Near the end of the disk, it takes half of the rest at a time.
+        let step = (current / 2).max(FREE_BYTES_MIN).min(spare / 2);
+        current + step / GROWTH_STEP_BYTES * GROWTH_STEP_BYTES
+    } else {
+        (current / 2 * 3).min(usual.saturating_mul(FILE_FACTOR_MAX)).max(GROWN_FILE_BYTES_MIN)
+    };
+    (is_low(volume) && bytes > current && bytes - current <= spare).then_some(bytes)
 }
 
 /// Returns whether the file system has grown.

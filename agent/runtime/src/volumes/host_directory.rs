@@ -72,6 +72,14 @@ impl HostPaths<'_> {
         receive: &mut impl Incoming,
     ) -> Result<(), VolumeError> {
         unless_stalled(write_frame(send, &StreamReply::Ready)).await?;
+        if matches!(request, VolumeRequest::InspectFiles) {
+            let paths =
+                unless_stalled(bramble_net::read_chunked(receive)).await?.unwrap_or_default();
+            let found =
+                blocking(move || Ok(super::local_files::inspect_host_path(&path, paths))).await;
+            let found = found.map_err(|error| error.describe());
+            return unless_stalled(bramble_net::write_chunked(send, &found)).await;
+        }
         let work = async {
             let is_directory = path.metadata().map_err(VolumeError::io("read", &path))?.is_dir();
             let wrapper = (!is_directory).then(|| self.temporary()).transpose()?;

@@ -3,14 +3,16 @@
 //! Tasks control the volume's content, and users that of an update, so no symlink is ever followed.
 
 use super::VolumeError;
-use bramble_core::model::FILES_IMAGE_ENTRY;
-use bramble_io::file_list::{DIRECTORY, file_id, link_id};
+use bramble_core::model::{FILE_VOLUME_ENTRY, FILES_IMAGE_ENTRY, OnConflict};
+use bramble_io::file_list::{
+    BASE_LIST_NAME, Changes, DIRECTORY, compare, differing, file_id, link_id, list_id,
+};
 use bramble_protocol::native::{EXPECTED_FILES_NAME, FileList, SENT_FILES_NAME, VolumeFiles};
 use nix::libc::{O_DIRECTORY, O_NOFOLLOW, O_NONBLOCK};
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
+
 use std::fs::{self, File};
-use std::io::{self, BufReader, ErrorKind, Read};
+use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown, lchown, symlink};
 use std::path::{Path, PathBuf};
@@ -18,6 +20,8 @@ use std::path::{Path, PathBuf};
 /// Maximum size of a list of files, which is about 200,000 entries.
 const LIST_BYTES_MAX: u64 = 32 << 20;
 const INCOMING: &str = ".bramble-incoming";
+/// Added to the name of a file that the app has written after the deployment was planned.
+const SET_ASIDE_SUFFIX: &str = ".bramble-conflict";
 
 /// A name in a directory that is held open, so that renaming its ancestors cannot redirect it.
 struct Entry {
@@ -85,33 +89,128 @@ pub(super) fn inspect(live: &Path, paths: Vec<String>) -> Result<VolumeFiles, Vo
     Ok(VolumeFiles { sent, current: current.collect() })
 }
 
+/// Returns the content of paths below a host path. A single file has the name that it would have in a volume.
+pub(super) fn inspect_host_path(root: &Path, paths: Vec<String>) -> VolumeFiles {
+    let find = |path: &str| match root.is_file() {
+        true if path == FILE_VOLUME_ENTRY => File::open(root).and_then(file_id).ok(),
+        true => None,
+        false => content(root, path),
+    };
+    let current = paths.into_iter().filter_map(|path| find(&path).map(|id| (path, id)));
+    VolumeFiles { sent: None, current: current.collect() }
+}
+
+/// Returns the list of a complete files image, given its lowest layer.
+pub(crate) fn base_list(layer: &Path) -> Option<FileList> {
+    read_list(layer, BASE_LIST_NAME).ok()
+}
+
+pub(crate) fn has_list(live: &Path, id: &str) -> bool {
+    read_list(live, SENT_FILES_NAME).is_ok_and(|list| list_id(&list) == id)
+}
+
+fn failed(path: &str) -> impl FnOnce(io::Error) -> VolumeError {
+    VolumeError::io::<io::Error>("update", Path::new(path))
+}
+
+/// Gives a volume the files of an image whose entries differ from the volume's list.
+pub(crate) fn apply(
+    layers: &[PathBuf],
+    live: &Path,
+    on_conflict: OnConflict,
+) -> Result<(), VolumeError> {
+    let new = list_of(layers)?;
+    let sent: FileList = read_list(live, SENT_FILES_NAME).unwrap_or_default();
+    let found = |path: &String| Some((path.clone(), content(live, path)?));
+    let current = differing(&sent, &new).into_iter().filter_map(found).collect();
+    let (mut changes, conflicts) = compare(&sent, &new, &current);
+    for path in conflicts {
+        match on_conflict {
+            OnConflict::Replace => {}
+            OnConflict::Keep => drop(changes.remove(path)),
+            OnConflict::SetAside => {
+                tracing::warn!(
+                    path,
+                    "renaming a file that the app has changed during the deployment"
+                );
+                set_aside(live, path).map_err(failed(path))?;
+                changes.insert(path.clone(), None);
+            }
+        }
+    }
+    change(layers, live, &changes, &new)
+}
+
 /// Applies the update in `staging`, unless a task has changed one of its paths since the client looked.
-/// The list is replaced last, so that an interrupted update is repeated.
 pub(super) fn update(staging: &Path, live: &Path) -> Result<(), VolumeError> {
-    let failed = |path: &str| VolumeError::io::<io::Error>("update", Path::new(path));
-    let expected: BTreeMap<String, Option<String>> =
+    let expected: Changes =
         read_list(staging, EXPECTED_FILES_NAME).map_err(failed(EXPECTED_FILES_NAME))?;
     if let Some((path, _)) = expected.iter().find(|(path, id)| content(live, path) != **id) {
         return Err(VolumeError::FileChanged(path.clone()));
     }
-    let source = |path: &str| {
-        Entry::find(staging, &format!("{FILES_IMAGE_ENTRY}/{path}"), false)
-            .ok()
-            .filter(|entry| entry.path().symlink_metadata().is_ok())
+    let layers = [staging.to_path_buf()];
+    change(&layers, live, &expected, &list_of(&layers)?)
+}
+
+/// Makes `list` the list of sent files, and changes no other file.
+pub(super) fn record(live: &Path, list: &FileList) -> Result<(), VolumeError> {
+    let write = || {
+        let target = Entry::find(live, SENT_FILES_NAME, false)?;
+        let incoming = target.sibling(INCOMING);
+        let _left_by_a_crash = fs::remove_file(&incoming);
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&incoming)?;
+        file.write_all(&serde_json::to_vec(list)?)?;
+        file.sync_all()?;
+        fs::rename(&incoming, target.path())?;
+        target.parent.sync_all()
     };
-    for (path, current) in expected.iter().rev().filter(|(_, current)| current.is_some()) {
+    write().map_err(failed(SENT_FILES_NAME))
+}
+
+/// An image of an empty directory has no list.
+fn list_of(layers: &[PathBuf]) -> Result<FileList, VolumeError> {
+    let Some(layer) = layers.first() else { return Ok(FileList::new()) };
+    match read_list(layer, &format!("{FILES_IMAGE_ENTRY}/{SENT_FILES_NAME}")) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(FileList::new()),
+        list => list.map_err(failed(SENT_FILES_NAME)),
+    }
+}
+
+/// The list is replaced last, so that an interrupted update is repeated.
+fn change(
+    layers: &[PathBuf],
+    live: &Path,
+    changes: &Changes,
+    new: &FileList,
+) -> Result<(), VolumeError> {
+    let source = |path: &str| {
+        let entries = layers
+            .iter()
+            .flat_map(|layer| Entry::find(layer, &format!("{FILES_IMAGE_ENTRY}/{path}"), false));
+        let mut existing = entries.filter(|entry| entry.path().symlink_metadata().is_ok());
+        existing
+            .next()
+            .ok_or_else(|| io::Error::other("the deployment has not sent it. Deploy again"))
+    };
+    let installed = || changes.keys().filter(|path| new.contains_key(*path));
+    installed().try_for_each(|path| source(path).map(drop).map_err(failed(path)))?;
+    for (path, current) in changes.iter().rev().filter(|(_, current)| current.is_some()) {
         let is_directory = current.as_deref() == Some(DIRECTORY);
-        let stays = source(path).is_some_and(|new| {
-            new.path().symlink_metadata().is_ok_and(|new| new.is_dir() == is_directory)
-        });
-        if !stays {
+        if new.get(path).is_none_or(|file| (file.content == DIRECTORY) != is_directory) {
             remove(live, path, is_directory).map_err(failed(path))?;
         }
     }
-    for path in expected.keys().map(String::as_str).chain([SENT_FILES_NAME]) {
-        source(path).map_or(Ok(()), |source| install(&source, live, path)).map_err(failed(path))?;
+    for path in installed() {
+        source(path).and_then(|source| install(&source, live, path)).map_err(failed(path))?;
     }
-    Ok(())
+    let sync = || rustix::fs::syncfs(File::open(live)?).map_err(io::Error::from);
+    sync().map_err(VolumeError::io("sync", live))?;
+    record(live, new)
+}
+
+fn set_aside(live: &Path, path: &str) -> io::Result<()> {
+    let entry = Entry::find(live, path, false)?;
+    fs::rename(entry.path(), entry.sibling(&format!("{}{SET_ASIDE_SUFFIX}", entry.name)))
 }
 
 /// A directory in which a task has put files of its own stays.
@@ -127,7 +226,7 @@ fn remove(live: &Path, path: &str, is_directory: bool) -> io::Result<()> {
 fn install(source: &Entry, live: &Path, path: &str) -> io::Result<()> {
     let (target, new) = (Entry::find(live, path, true)?, source.path().symlink_metadata()?);
     let existing = target.path().symlink_metadata().ok();
-    let owner = existing.as_ref().filter(|_| path != SENT_FILES_NAME).unwrap_or(&new);
+    let owner = existing.as_ref().unwrap_or(&new);
     let (uid, gid, incoming) = (Some(owner.uid()), Some(owner.gid()), target.sibling(INCOMING));
     let _left_by_a_crash = fs::remove_file(&incoming);
     if new.is_symlink() {
@@ -153,6 +252,7 @@ fn install(source: &Entry, live: &Path, path: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeMap;
 
     fn tree(files: &[(&str, &str)]) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();

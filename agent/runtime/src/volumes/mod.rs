@@ -15,7 +15,7 @@ mod host_directory;
 mod host_disk;
 mod layout;
 mod loans;
-mod local_files;
+pub(crate) mod local_files;
 mod loop_device;
 mod mount_points;
 mod owner;

@@ -132,10 +132,7 @@ async fn watch_space(volume: &Volume) {
             let is_shrinking = space.free_bytes < previous_bytes;
             previous_bytes = space.free_bytes;
             // Measuring the data reads all directories, so a refusal stands for a while.
-            if space.free_percent() < headroom::LOW_FREE_PERCENT
-                && is_shrinking
-                && next_extension <= Instant::now()
-            {
+            if headroom::is_low(volume) && is_shrinking && next_extension <= Instant::now() {
                 if headroom::extend_for_tasks(volume).await? {
                     previous_bytes = u64::MAX;
                     return Ok((store.space()?.free_percent(), Ok(())));

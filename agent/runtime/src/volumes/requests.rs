@@ -64,6 +64,12 @@ pub(super) async fn serve(
                     .await
                     .map(|()| None)
             }
+            VolumeRequest::RecordFiles => {
+                let list = unless_stalled(read_chunked(receive)).await?;
+                let live = volume.owned_epoch().map(|_| volume.store.live())?;
+                let record = move || list.map_or(Ok(()), |list| local_files::record(&live, &list));
+                blocking(record).await.map(|()| None)
+            }
             VolumeRequest::UpdateFiles => {
                 let staging = new_directory(volume, &mut temporary).await?;
                 let (disk, live) = (&volume.store.disk, volume.store.live());

@@ -3,7 +3,7 @@
 use crate::api::{ApiResponse, Client, ClientError};
 use crate::commands::args::GlobalArgs;
 use crate::commands::args::seconds;
-use crate::commands::wait::POLL_INTERVAL_MS;
+
 use crate::output::{print, print_json};
 use crate::table::Table;
 use anyhow::Result;
@@ -11,6 +11,8 @@ use bramble_protocol::native::{BlockedVolume, DrainTask, DrainView};
 use bramble_protocol::operations as op;
 use clap::Args;
 use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Args, Debug)]
 pub struct DrainArgs {
@@ -63,7 +65,7 @@ pub async fn drain(client: &Client, global: &GlobalArgs, args: DrainArgs) -> Res
             let message = remaining(&view);
             return Err(ClientError::TimedOut { seconds: args.timeout, message }.into());
         }
-        tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         response = client.call(op::GetDrain::new(&args.agent)).await?;
     }
     if global.json {

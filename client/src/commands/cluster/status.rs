@@ -4,11 +4,11 @@ use super::agents::{state, used};
 use crate::api::Client;
 use crate::api::marathon::App;
 use crate::commands::args::GlobalArgs;
-use crate::commands::wait;
 use crate::output::print;
 use crate::table::{Table, age};
 use anyhow::Result;
 use bramble_core::alerts::AlertKind;
+use bramble_protocol::native::DeploymentView;
 use bramble_protocol::native::{LocalNode, MasterView};
 use bramble_protocol::operations as op;
 
@@ -78,7 +78,7 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
         .await?
         .parse()?
         .iter()
-        .flat_map(wait::promotion_prompts)
+        .flat_map(DeploymentView::promotion_prompts)
         .collect();
     if !waiting.is_empty() {
         out += &format!("\nawaiting promotion\n  {}\n", waiting.join("\n  "));

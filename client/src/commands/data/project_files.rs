@@ -12,9 +12,6 @@ use tokio::sync::OnceCell;
 /// The name of all files images of a project, without the project. The registry does not exist.
 pub const REPOSITORY: &str = bramble_core::model::FILES_REPOSITORY;
 
-/// The end of the name of the images with which a project's volumes start.
-pub const SEEDS: &str = "/initial";
-
 /// The images as a project's user reaches them: all of them, or only those that are private to the project.
 pub struct ProjectImages<'a> {
     client: &'a Client,
@@ -58,10 +55,10 @@ impl<'a> ProjectImages<'a> {
     }
 }
 
-/// Removes a project's private images that nothing uses. `suffix` is [`SEEDS`], or empty for all of them.
-pub(crate) async fn remove_unused_files(client: &Client, group: &str, suffix: &str) {
+/// Removes a project's private images that nothing uses.
+pub(crate) async fn remove_unused_files(client: &Client, group: &str) {
     let store = ProjectImages::new(client, group);
-    let prefix = format!("{REPOSITORY}/{group}{suffix}");
+    let prefix = format!("{REPOSITORY}/{group}");
     let names =
         BTreeSet::from_iter(store.list().await.into_iter().flatten().map(|image| image.reference));
     for name in names.iter().filter(|name| {

@@ -4,10 +4,11 @@ pub use super::compose_args::ComposeArgs;
 use super::compose_args::{ComposeCommand, CreateArgs, UpArgs};
 use super::compose_down::{self, down};
 use super::compose_images::{self, pull};
-use super::compose_services::{Deployed, deployed, task_of};
+use super::compose_services::{app_ids, selector, task_of};
 use super::project_args::{ProjectArgs, Selection, SourceArgs, Verb};
 use super::project_source::Loaded;
-use super::{compose_containers, compose_list, compose_record, compose_run, project};
+use super::submit::Submitted;
+use super::{compose_containers, compose_list, compose_record, compose_run, project, protect};
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::commands::wait::{Until, WaitArgs};
@@ -16,8 +17,8 @@ use crate::commands::workloads::logs::{self, LogOptions};
 use crate::commands::workloads::{cp, exec};
 use crate::output::{note, print, print_json};
 use crate::signals::ShutdownSignals;
-use anyhow::{Context, Result, ensure};
-use bramble_protocol::native::Recreate;
+use anyhow::{Context, Result};
+use bramble_protocol::native::{ControlAction, Recreate, Target};
 use serde_json::json;
 use std::io::{IsTerminal, stdin, stdout};
 
@@ -46,7 +47,16 @@ pub async fn run(
         }
         ComposeCommand::Down { volumes, remove_orphans, services } => {
             let services = services.selected().services;
-            return Box::pin(down(client, &source, &services, volumes, remove_orphans)).await;
+            return Box::pin(down(
+                client,
+                &source,
+                &services,
+                ControlAction::Down { volumes, remove_orphans },
+            ))
+            .await;
+        }
+        ComposeCommand::Protect(options) => {
+            return Box::pin(protect::project(client, global, source, &options)).await;
         }
         ComposeCommand::Ps { args, services } => {
             return Box::pin(compose_containers::ps(client, global, &source, args, services)).await;
@@ -85,8 +95,7 @@ pub async fn run(
             .map(|()| 0);
         }
         ComposeCommand::Logs { options, services, .. } => {
-            let apps = deployed(client, &source, &services.services).await?.apps;
-            let ids: Vec<String> = apps.into_iter().map(|app| app.id).collect();
+            let ids = app_ids(client, &source, &services.services).await?;
             return logs::print_history(client, &ids, options).await;
         }
         ComposeCommand::Exec(args) => {
@@ -112,18 +121,8 @@ pub async fn run(
         ComposeCommand::Stop(services) => (Action::Stop, services.selected()),
         ComposeCommand::Restart(services) => (Action::Restart, services.selected()),
     };
-    let Deployed { group, apps, .. } = deployed(client, &source, &services.services).await?;
-    ensure!(
-        !apps.is_empty() || action != Action::Start,
-        "project {group} has nothing to start. Run `bramble compose up -d`"
-    );
-    groups::check(client, action, &apps).await?;
-    let wait = WaitArgs::until(Until::Started);
-    match action {
-        Action::Stop => groups::stop(client, apps, &wait).await?,
-        Action::Start | Action::Restart => groups::apply(client, action, apps, true, &wait).await?,
-    }
-    Ok(0)
+    let target = Target::Project(Box::new(selector(client, &source, &services.services)?));
+    groups::apply(client, action, target, false).await.map(|()| 0)
 }
 
 /// Deploys the services, and returns their IDs.
@@ -149,22 +148,21 @@ async fn create(
         scale: args.scale,
         recreate,
     };
-    let loaded = Loaded::open(client, &source, &selection.services).await?;
+    let loaded = Loaded::of_directory(&source, &selection.services)?;
     let project = ProjectArgs { force: args.force, source, options: args.options, selection };
-    let planned = project::plan(client, loaded, &project).await?;
+    let response = project::deploy(client, loaded.as_ref(), &project, wait.until).await?;
     if project.options.dry_run {
-        return Box::pin(planned.show(global)).await.map(|_| Vec::new());
+        return project::show(client, global, response).await.map(|_| Vec::new());
     }
-    let mut submitted = Box::pin(planned.execute()).await?;
+    let mut submitted = Submitted::of_up(&response);
     submitted.wait(client, &wait).await?;
-    submitted.finish(client).await;
     if global.json {
         submitted.describe_single_app(client).await?;
         print_json(&submitted.response.json)?;
     } else {
         print(&submitted.summary)?;
     }
-    Ok(planned.plan.app_ids())
+    Ok(submitted.pending)
 }
 
 async fn up(client: &Client, global: &GlobalArgs, source: SourceArgs, args: UpArgs) -> Result<u8> {
@@ -184,9 +182,7 @@ async fn up(client: &Client, global: &GlobalArgs, source: SourceArgs, args: UpAr
         code = logs::print_current(client, &ids, options) => return code,
         () = signals.received() => note!("stopping"),
     }
-    let mut apps = client.apps().await?.parse()?.apps;
-    apps.retain(|app| ids.contains(&app.id));
-    groups::stop(client, apps, &wait).await.map(|()| EXIT_INTERRUPTED)
+    groups::apply(client, Action::Stop, groups::target(ids), true).await.map(|()| EXIT_INTERRUPTED)
 }
 
 async fn config(

@@ -94,6 +94,10 @@ pub(super) enum ComposeCommand {
         #[command(flatten)]
         services: Services,
     },
+    /// Replicate the project's volumes and local paths, so that it survives the loss of its node
+    ///
+    /// Prints the disk space and the pause, and asks on a terminal. Failover is automatic with three voters.
+    Protect(super::protect::ProtectOptions),
     /// Run a command in a running service
     Exec(ExecArgs),
     /// Run a one-off command with the configuration of a service

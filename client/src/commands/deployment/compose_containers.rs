@@ -1,6 +1,6 @@
 //! `compose ps`, `images` and `port`.
 
-use super::compose_services::{Deployed, deployed};
+use super::compose_services::{app_ids, find};
 use super::project_args::SourceArgs;
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
@@ -8,7 +8,7 @@ use crate::commands::workloads::ps::{self, PsArgs};
 use crate::output::{print, print_json};
 use crate::table::{Table, short_digest};
 use anyhow::{Context, Result};
-use bramble_core::model::AppId;
+
 use bramble_protocol::native::ContainerView;
 use bramble_protocol::operations as op;
 use clap::Args;
@@ -33,25 +33,23 @@ pub(super) async fn ps(
     args: PsArgs,
     only_names: bool,
 ) -> Result<u8> {
-    let Deployed { mut apps, others, record, .. } = deployed(client, source, &args.names).await?;
-    apps.extend(others.into_iter().filter(|_| args.names.is_empty()).map(|(app, _)| app));
+    let mut services = find(client, source, &args.names).await?.services;
+    services.retain(|service| service.is_selected || args.names.is_empty());
     if !only_names {
-        return ps::list(client, global.json, &args, |id| apps.iter().any(|app| app.id == id))
-            .await;
+        return ps::list(client, global.json, &args, |id| {
+            services.iter().any(|it| it.id.as_str() == id)
+        })
+        .await;
     }
     if args.has_filters() {
         let matching = ps::containers(client, &args).await?;
-        apps.retain(|app| matching.iter().any(|container| container.app == app.id));
+        services.retain(|service| {
+            matching.iter().any(|container| container.app == service.id.as_str())
+        });
     } else {
-        apps.retain(|app| args.all || app.tasks_running > 0);
+        services.retain(|service| args.all || !service.running.is_empty());
     }
-    let spec = record.unwrap_or_default().spec;
-    let names = apps.iter().filter_map(|app| {
-        spec.services
-            .get(&AppId::new(&app.id))
-            .map(|service| service.name.as_str())
-            .or(app.id.rsplit('/').next())
-    });
+    let names = services.iter().map(|service| &service.name);
     print(&String::from_iter(names.map(|name| format!("{name}\n")))).map(|()| 0)
 }
 
@@ -60,9 +58,9 @@ async fn containers(
     source: &SourceArgs,
     services: &[String],
 ) -> Result<Vec<ContainerView>> {
-    let apps = deployed(client, source, services).await?.apps;
+    let ids = app_ids(client, source, services).await?;
     let mut all = client.call(op::ListContainers::new()).await?.parse()?;
-    all.retain(|container| apps.iter().any(|app| app.id == container.app));
+    all.retain(|container| ids.contains(&container.app));
     Ok(all)
 }
 

@@ -174,22 +174,20 @@ pub fn locate(directory: &Path, path: &str) -> PathBuf {
 }
 
 /// Looks up the paths that a project refers to. The absolute source of a mount is on the node,
-/// unless it comes from `$PWD` and no deployed app mounts it from its node.
+/// unless it comes from `$PWD`.
 pub fn find_local_paths(
     local: &mut LocalFiles,
     referenced: Vec<(String, PathUse)>,
     uses_pwd: bool,
     directory: &Path,
-    deployed: &[serde_json::Value],
 ) {
     let pwd = variable("PWD").filter(|_| uses_pwd);
-    let mounts = deployed.iter().filter_map(|app| app["container"]["volumes"].as_array()).flatten();
-    let host_paths: Vec<&str> = mounts.filter_map(|mount| mount["hostPath"].as_str()).collect();
+
     let kinds = local.paths.get_or_insert_default();
     for (mut path, usage) in referenced {
         if usage == PathUse::Mount && path.starts_with('/') {
-            let pwd = pwd.as_deref().filter(|_| !host_paths.contains(&path.as_str()));
-            let Some(relative) = pwd.and_then(|pwd| relative_to(directory, pwd, &path)) else {
+            let Some(relative) = pwd.as_deref().and_then(|pwd| relative_to(directory, pwd, &path))
+            else {
                 continue;
             };
             local.relative_sources.insert(std::mem::replace(&mut path, relative.clone()), relative);

@@ -1,7 +1,7 @@
 //! `compose pull` and `compose build`.
 
 use super::build::{BuildArgs, Builder};
-use super::facts::{self, Needs};
+
 use super::project_args::SourceArgs;
 use super::project_source::Loaded;
 use crate::api::Client;
@@ -46,11 +46,14 @@ pub(super) async fn build(
     {
         bail!("no such service: {unknown}");
     }
-    let identity = loaded.identify(source, &facts::cluster(client, Needs::NAMES).await?)?;
+    let identity = client
+        .send(op::FindProject::new(), &loaded.selector(client, source, &[])?)
+        .await?
+        .parse()?;
     let mut builds = bramble_compose::builds(&loaded.project, &identity.name)?;
     builds.retain(|build| {
         args.services.is_empty()
-            || args.services.iter().any(|name| identity.app_id(name) == build.app)
+            || args.services.iter().any(|name| app_id(&identity.group, name).as_str() == build.app)
     });
     let flags = [("--pull", args.pull), ("--no-cache", args.no_cache), ("--quiet", args.quiet)];
     let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_string());
@@ -107,11 +110,9 @@ pub(super) async fn pull(
             None => note!("{}: {}", found.image, found.digest.as_deref().unwrap_or("loaded")),
         }
     }
-    let cluster = facts::cluster(client, Needs::NAMES).await?;
-    if let Some(identity) = loaded
-        .identify(source, &cluster)
-        .ok()
-        .filter(|identity| cluster.record(&identity.group).is_some())
+    let found = client.send(op::FindProject::new(), &loaded.selector(client, source, &[])?).await;
+    if let Some(identity) =
+        found.ok().and_then(|found| found.parse().ok()).filter(|found| found.record.is_some())
     {
         let is_pulled = |name: &&str| {
             (services.is_empty() || services.iter().any(|service| service == name))
@@ -123,7 +124,7 @@ pub(super) async fn pull(
             .project
             .service_names()
             .filter(is_pulled)
-            .map(|name| AppId::new(identity.app_id(name)));
+            .map(|name| app_id(&identity.group, name));
         client
             .send(
                 op::ChangeProject::new(&identity.group),
@@ -132,4 +133,8 @@ pub(super) async fn pull(
             .await?;
     }
     Ok(resolved.iter().all(|found| found.error.is_none()))
+}
+
+fn app_id(group: &str, service: &str) -> AppId {
+    AppId::new(format!("/{group}/{}", bramble_compose::project_id(service)))
 }

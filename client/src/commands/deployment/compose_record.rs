@@ -1,23 +1,25 @@
 //! The commands for the record that the cluster keeps of a project.
 
-use super::compose_services::{Deployed, deployed};
+use super::compose_services::find;
 use super::project_args::{SourceArgs, UpdateOptions};
 use super::project_source;
 use super::rollback::{self, RollbackOptions};
 use super::updates::{self, UpdateArgs};
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
-use crate::commands::data::project_files::remove_unused_files;
+
 use crate::commands::data::volumes;
 use crate::commands::terminal::unless_interrupted;
-use crate::commands::wait::{Until, WaitArgs};
+
 use crate::commands::workloads::groups::{self, Action};
 use crate::output::{note, print_json};
 use crate::table::Table;
 use anyhow::{Context, Result, ensure};
 use bramble_core::model::AppId;
 use bramble_core::remedy::Operation;
-use bramble_protocol::native::{ProjectPatch, ProjectSource, ProjectView, VolumeAction};
+use bramble_protocol::native::{
+    FoundProject, ProjectPatch, ProjectSource, ProjectView, VolumeAction,
+};
 use bramble_protocol::operations as op;
 use clap::Subcommand;
 use std::path::{Component, Path, PathBuf};
@@ -57,7 +59,7 @@ pub(super) async fn run(
     source: &SourceArgs,
     command: RecordCommand,
 ) -> Result<u8> {
-    let project = deployed(client, source, &[]).await?;
+    let project = find(client, source, &[]).await?;
     let group = project.group.clone();
     let record = project.record.clone().with_context(|| format!("the cluster has no record of a project named {group}. `bramble compose up -d` creates one"));
     match command {
@@ -71,19 +73,14 @@ pub(super) async fn run(
         RecordCommand::History => history(global, &record?)?,
         RecordCommand::Save { directory, revision, force } => {
             let name = record?.spec.name;
-            save(
-                &name,
-                project_source::fetch(client, &name, revision).await?.0,
-                &directory,
-                force,
-            )?;
+            save(&name, project_source::fetch(client, &name, revision).await?, &directory, force)?;
         }
         RecordCommand::Move { node, unpin } => {
             move_home(client, project, &record?, &node, unpin).await?
         }
         RecordCommand::Forget => {
             client.call(op::RemoveProject::new(&record?.spec.name)).await?;
-            remove_unused_files(client, &group, "").await;
+
             note!("removed the record of {group}");
         }
     }
@@ -213,7 +210,7 @@ fn missing_files(name: &str, source: &ProjectSource, directory: &Path) -> Vec<St
 /// Each step can be repeated, so an interrupted move is completed by running it again.
 async fn move_home(
     client: &Client,
-    project: Deployed,
+    project: FoundProject,
     record: &ProjectView,
     node: &str,
     unpin: bool,
@@ -238,17 +235,17 @@ async fn move_home(
             note!("note: {id} stays on {pin}, whose paths, devices or network it uses. See --unpin")
         });
     }
-    let mut apps = Vec::from_iter(
-        project.apps.into_iter().chain(project.others.into_iter().map(|(app, _)| app)),
-    );
+    let mut apps = project.services;
     let stays = |id: &String| {
-        pin_of(id).is_some() || apps.iter().any(|app| app.id == *id && !app.constraints.is_empty())
+        pin_of(id).is_some() || apps.iter().any(|app| app.id.as_str() == id && app.has_constraints)
     };
     let all = client.call(op::ListVolumes::new().usage(Some(false))).await?.parse()?;
     for volume in all.iter().filter(|volume| volume.scope.split('/').nth(1) == Some(&project.group))
     {
         let is_of_replica = !volume.named
-            && apps.iter().any(|app| Some(&app.id) == volume.app.as_ref() && app.instances > 1);
+            && apps
+                .iter()
+                .any(|app| Some(app.id.as_str()) == volume.app.as_deref() && app.instances > 1);
         // It may have moved with another volume.
         let current =
             client.call(op::GetVolume::new(&volume.id).usage(Some(false))).await?.parse()?;
@@ -267,14 +264,17 @@ async fn move_home(
     }
     let tasks = client.tasks().await?.parse()?.tasks;
     apps.retain(|app| {
+        let id = app.id.to_string();
         let is_free = app.instances == 1
-            && app.constraints.is_empty()
-            && pin_of(&app.id).is_none()
-            && all.iter().all(|volume| !volume.users.contains(&app.id));
-        is_free && tasks.iter().any(|task| task.app_id == app.id && task.slave_id != agent.id)
+            && !app.has_constraints
+            && pin_of(&id).is_none()
+            && all.iter().all(|volume| !volume.users.contains(&id));
+        is_free && tasks.iter().any(|task| task.app_id == id && task.slave_id != agent.id)
     });
-    let wait = WaitArgs::until(Until::Started);
-    unless_interrupted(groups::apply(client, Action::Restart, apps, false, &wait)).await?;
+    if !apps.is_empty() {
+        let target = groups::target(apps.iter().map(|app| app.id.to_string()));
+        unless_interrupted(groups::apply(client, Action::Restart, target, false)).await?;
+    }
     note!("the home node of {} is {home}", record.spec.name);
     Ok(())
 }

@@ -3,23 +3,17 @@
 use super::build::BuildArgs;
 use super::project_args::{DeployOptions, ProjectArgs, Selection, SourceArgs, Verb};
 use super::project_source::Loaded;
+use super::submit::Submitted;
 use super::{docker, project};
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::commands::wait::{Until, WaitArgs};
 use crate::commands::workloads::exec::ExecOptions;
 use anyhow::{Context, Result};
-use bramble_core::model::{
-    LABEL_DEVICES, LABEL_LIFECYCLE, LABEL_NETWORK_OF, LABEL_OMIT_ENV, LABEL_SECRET_FILES,
-    NETWORK_LABEL_ALIASES,
-};
+
 use clap::Args;
 use serde_json::{Value, json};
 use std::io::{IsTerminal, stdin, stdout};
-
-/// The labels that describe the container. The others concern a long-running app.
-const KEPT_LABELS: [&str; 5] =
-    [LABEL_DEVICES, LABEL_LIFECYCLE, LABEL_NETWORK_OF, LABEL_OMIT_ENV, LABEL_SECRET_FILES];
 
 #[derive(Args, Debug)]
 pub struct DefaultFlags {
@@ -75,31 +69,22 @@ pub async fn run(
         without_dependencies: args.no_deps,
         ..<_>::default()
     };
-    let loaded = Loaded::open(client, &source, &selection.services).await?;
+    let loaded = Loaded::of_directory(&source, &selection.services)?;
     let options = DeployOptions {
         build: BuildArgs { build: args.build, no_build: false },
         remove_orphans: args.remove_orphans,
         ..<_>::default()
     };
     let project = ProjectArgs { source, selection, options, force: false };
-    let mut planned = project::plan(client, loaded, &project).await?;
-    let mut app = planned
-        .plan
-        .take_for_run(&planned.identity.app_id(&args.service), &planned.cluster)
-        .context("no such service")?;
-    let submitted = Box::pin(planned.execute()).await?;
-    submitted.wait(client, &WaitArgs::until(Until::Depended)).await?;
-    convert(
-        &mut app,
-        &args,
-        entrypoint.as_deref(),
-        planned.loaded.project.entrypoint_arguments(&args.service),
-    );
+    let response = project::deploy(client, loaded.as_ref(), &project, Until::Depended).await?;
+    Submitted::of_up(&response).wait(client, &WaitArgs::until(Until::Depended)).await?;
+    let mut app = response.definition;
+    convert(&mut app, &args, entrypoint.as_deref(), response.entrypoint_arguments);
     app["tty"] = json!(!args.options.no_tty && stdin().is_terminal() && stdout().is_terminal());
-    docker::follow_run(client, global, &app, true, args.rm).await
+    docker::follow_run(client, global, (&app, Some(&response.group)), true, args.rm).await
 }
 
-/// Turns a service's app into a run, which publishes no port and has no name on its networks. The first
+/// Applies the command line to the definition of a run. The first
 /// `entrypoint_arguments` of the app's arguments belong to its entrypoint.
 fn convert(
     app: &mut Value,
@@ -135,31 +120,4 @@ fn convert(
     }
     app["container"]["docker"]["parameters"] = parameters.into();
     args.options.variables().for_each(|(name, value)| app["env"][name] = value.into());
-    if let Some(volumes) = app["container"].get_mut("volumes").and_then(Value::as_array_mut) {
-        volumes.retain(|volume| volume["persistent"].is_null());
-    }
-    app["container"].as_object_mut().map(|container| container.remove("portMappings"));
-    for labels in app["networks"]
-        .as_array_mut()
-        .into_iter()
-        .flatten()
-        .filter_map(|network| network.get_mut("labels")?.as_object_mut())
-    {
-        labels.remove(NETWORK_LABEL_ALIASES);
-    }
-    app["labels"]
-        .as_object_mut()
-        .into_iter()
-        .for_each(|labels| labels.retain(|name, _| KEPT_LABELS.contains(&name.as_str())));
-    if let Some(fields) = app.as_object_mut() {
-        let unwanted = [
-            "dependencies",
-            "healthChecks",
-            "instances",
-            "portDefinitions",
-            "requirePorts",
-            "upgradeStrategy",
-        ];
-        fields.retain(|name, value| !unwanted.contains(&name.as_str()) && *value != json!([]));
-    }
 }

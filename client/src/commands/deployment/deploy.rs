@@ -43,18 +43,12 @@ pub async fn run(
         );
         Ok(())
     };
-    if let Some(name) = project_source::stored_name(args.file.as_deref(), source)
-        // A job that runs in the wrong directory must fail, whatever its environment has.
+    // A job that runs in the wrong directory must fail, whatever its environment has.
+    if project_source::stored_name(args.file.as_deref(), source).is_some()
         && source.project_name.is_some()
     {
         accept(Noun::App)?;
-        return deploy_project(
-            client,
-            global,
-            Loaded::stored(client, &name, source, &[]).await?,
-            &args,
-        )
-        .await;
+        return deploy_project(client, global, None, &args).await;
     }
     let files = project_source::read_files(args.file.as_deref(), source)?;
     let (mut definition, file) = match &files[..] {
@@ -68,8 +62,13 @@ pub async fn run(
         }
         _ => {
             accept(Noun::App)?;
-            return deploy_project(client, global, Loaded::of_files(&files, source, &[])?, &args)
-                .await;
+            return deploy_project(
+                client,
+                global,
+                Some(Loaded::of_files(&files, source, &[])?),
+                &args,
+            )
+            .await;
         }
     };
     definition.warn(file.source());
@@ -93,14 +92,14 @@ pub async fn run(
 async fn deploy_project(
     client: &Client,
     global: &GlobalArgs,
-    loaded: Loaded,
+    loaded: Option<Loaded>,
     args: &DeployArgs,
 ) -> Result<u8> {
-    let planned = project::plan(client, loaded, &args.project).await?;
+    let response = project::deploy(client, loaded.as_ref(), &args.project, args.wait.until).await?;
     if args.project.options.dry_run {
-        return Box::pin(planned.show(global)).await;
+        return project::show(client, global, response).await;
     }
-    report(client, global, Box::pin(planned.execute()).await?, &args.wait).await
+    report(client, global, Submitted::of_up(&response), &args.wait).await
 }
 
 async fn report(
@@ -113,9 +112,12 @@ async fn report(
         submitted.describe_single_app(client).await?;
     }
     let change = format!("deploying {}", submitted.pending.join(" "));
-    let code =
+    let code = if submitted.is_done && wait.wait {
+        wait::print_outcome(global, &submitted.response, &format!("{change}: done"))?
+    } else {
         wait::report(client, global, &submitted.response, &submitted.pending(), wait, &change)
-            .await?;
+            .await?
+    };
     submitted.finish(client).await;
     Ok(code)
 }

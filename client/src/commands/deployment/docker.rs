@@ -1,15 +1,15 @@
 //! Docker input formats: Compose files for `deploy`, and `docker run` arguments for `run`.
 
 use super::facts::{self, Needs};
-use super::resources::{Images, Provisioner};
+
 use crate::api::Client;
 use crate::api::marathon::Task;
 use crate::commands::args::GlobalArgs;
 use crate::commands::batch::runs::{self, RunInput};
-use crate::commands::data::project_files::ProjectImages;
+
 use crate::commands::wait::{self, WaitArgs};
 use crate::output::{note, print};
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use bramble_compose::{Cluster, Input, Options, ParsedRunArgs, Request};
 use bramble_core::model::LABEL_CONTAINER_NAME;
 use bramble_core::remedy::Operation;
@@ -71,22 +71,23 @@ async fn definition(
     let request = Request { input, identity: None, options };
     let draft = facts::plan(request, &cluster)?;
     let plan = facts::complete(client, request, &mut cluster, &draft, dry_run).await?;
-    let store = &ProjectImages::new(client, "run");
-    let provisioner = Provisioner {
-        client,
-        cluster: &cluster,
-        identity: None,
-        directory: None,
-        store,
-        overwrites_files: false,
-        dry_run,
-    };
-    let prepared = provisioner.prepare(&plan.resources).await?;
-    if !prepared.is_empty() && !matches!(input, Input::OneOff(_)) {
+    let volumes = plan.resources.volumes.iter();
+    let volumes = Vec::from_iter(
+        volumes.filter_map(|(name, it)| Some((name, it.from.as_ref()?, it.request(name, None)?))),
+    );
+    if !volumes.is_empty() && !matches!(input, Input::OneOff(_)) {
         client
             .send(op::PlanDeployment::new(), &PlanRequest::Apps(plan.apps.clone().into()))
             .await?;
-        Box::pin(provisioner.apply(&Images::new(), prepared)).await?;
+        for (name, from, settings) in volumes {
+            note!("note: the volume {name} takes over the data of {from}");
+            if !dry_run {
+                client
+                    .send(op::CreateVolume::new(), &settings)
+                    .await
+                    .with_context(|| format!("volume {name}"))?;
+            }
+        }
     }
     Ok(plan.definition())
 }
@@ -172,14 +173,14 @@ async fn run_once(
     if let Some(name) = option(options, &["name"]) {
         app["labels"][LABEL_CONTAINER_NAME] = name.into();
     }
-    follow_run(client, global, &app, is_interactive, remove).await
+    follow_run(client, global, (&app, None), is_interactive, remove).await
 }
 
 /// Starts a one-off run of a definition, and returns its exit code.
 pub(super) async fn follow_run(
     client: &Client,
     global: &GlobalArgs,
-    app: &Value,
+    (app, project): (&Value, Option<&str>),
     is_interactive: bool,
     remove: bool,
 ) -> Result<u8> {
@@ -188,7 +189,9 @@ pub(super) async fn follow_run(
         !(is_interactive && has_terminal) || stdin().is_terminal(),
         "the input device is not a TTY: remove -t"
     );
-    let mut run = runs::start(global, client.send_definition(op::RunOnce::new(), app)).await?;
+    let mut run =
+        runs::start(global, client.send_definition(op::RunOnce::new().project(project), app))
+            .await?;
     run.input =
         is_interactive.then_some(if has_terminal { RunInput::Terminal } else { RunInput::Pipe });
     let code = run.follow(client).await;

@@ -1,4 +1,4 @@
-//! Reads the facts that the planner needs from the cluster.
+//! Reads the facts that the translation of `docker run` needs from the cluster.
 
 use crate::api::Client;
 use crate::api::{ApiResponse, ClientError};
@@ -20,8 +20,6 @@ pub(super) struct Needs {
 
 impl Needs {
     pub const ALL: Self = Self { apps: true, networks: true, volumes: true, placement: true };
-    /// Enough to identify a project.
-    pub const NAMES: Self = Self { networks: false, placement: false, ..Self::ALL };
 }
 
 /// Sends a request only if its response is needed.
@@ -40,7 +38,6 @@ pub(super) async fn projects(client: &Client) -> Result<Projects> {
 }
 
 pub(super) async fn cluster(client: &Client, needs: Needs) -> Result<Cluster> {
-    // The bases must not be newer than the other facts.
     let projects = if needs.apps { projects(client).await? } else { Projects::default() };
     let apps = async {
         if !needs.apps {

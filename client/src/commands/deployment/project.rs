@@ -1,354 +1,181 @@
-//! Plans a Compose project for the cluster, and shows or executes the plan.
+//! Sends a Compose project to the leader, and then the files and builds that its plan asks for.
 
 use super::build::Builder;
+use super::compose_files::locate;
 use super::definition::{self, Definition};
-use super::facts::{self, Needs};
+use super::local_files::LocalSources;
 use super::project_args::{ProjectArgs, Pull, Verb};
-use super::project_source::{self, Loaded, Origin};
-use super::resources::{self, Images, Provisioner};
-use super::submit::Submitted;
-use super::{binds, compose_files, dry_run};
+use super::project_source::Loaded;
+use super::{binds, dry_run, facts};
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::commands::data::project_files::ProjectImages;
-use crate::output::note;
+use crate::commands::data::volumes;
 use anyhow::{Context, Result, bail, ensure};
-use bramble_compose::{Cluster, Identity, Input, Options, PathUse, Plan, Request, Source};
-use bramble_core::model::{LocalPaths, qualified_name};
 use bramble_protocol::native::{
-    ApplyOptions, LocalFiles, PlannedAction, ProjectRequest, ProjectSource, Recreate,
+    self, Checkout, Needs, ProjectSelector, Supplied, Until, UpOptions, UpRequest, UpResponse,
 };
 use bramble_protocol::operations as op;
-use std::path::Path;
+use bramble_protocol::secret::SECRET_BYTES_MAX;
+use serde_json::json;
 
-pub(super) struct Planned<'a> {
-    client: &'a Client,
-    args: &'a ProjectArgs,
-    pub loaded: Loaded,
-    pub identity: Identity,
-    pub cluster: Cluster,
-    pub plan: Plan,
-    files: Images,
-    store: ProjectImages<'a>,
-}
+/// A deployment takes at most five requests, unless the cluster changes meanwhile.
+const REQUESTS_MAX: usize = 12;
 
-/// Plans a deployment, and prints its notes. It builds the project's images, and changes nothing else.
-pub(super) async fn plan<'a>(
-    client: &'a Client,
-    loaded: Loaded,
-    args: &'a ProjectArgs,
-) -> Result<Planned<'a>> {
-    let title = loaded.title.clone();
-    Box::pin(plan_loaded(client, loaded, args)).await.context(title)
-}
-
-async fn plan_loaded<'a>(
-    client: &'a Client,
-    loaded: Loaded,
-    args: &'a ProjectArgs,
-) -> Result<Planned<'a>> {
-    let dry_run = args.options.dry_run;
-    let mut cluster = facts::cluster(client, Needs::ALL).await?;
-    cluster.removes_orphans = args.options.remove_orphans;
-    let identity = loaded.identify(&args.source, &cluster)?;
-    let own_node = facts::own_node(client, &cluster).await?;
-    let is_on_only_node = own_node.is_some() && !cluster.has_several_nodes;
-    let mut options = options(args, &loaded, &identity, &cluster, own_node)?;
-    if !loaded.project.unknown_keys().is_empty() {
-        options.deployed_keys = project_source::deployed_keys(client, &identity).await;
-    }
-    let mut local = match loaded.directory() {
-        Some(directory) => local_files(&loaded, directory, &identity, &options, &cluster)?,
-        None => {
-            cluster.use_stored(&loaded.source);
-            loaded.source.local.clone()
-        }
-    };
-    local.paths.get_or_insert_default();
-    let request = Request {
-        input: Input::Compose { project: &loaded.project, name: &identity.name },
-        identity: Some(&identity),
-        options: &options,
-    };
-    cluster.storage.local.clone_from(&local);
-    let mut draft = facts::plan(request, &cluster)?;
-    let mut files = Images::new();
-    let store = ProjectImages::new(client, &identity.group);
-    if let Some(directory) = loaded.directory() {
-        if is_edited(&cluster, &identity) && args.selection.command != Verb::Run {
-            loaded.confirm_discard(client, &identity.name, args.options.yes || dry_run).await?;
-        }
-        if dry_run
-            && (local.binding.is_some()
-                || !draft.resources.files.is_empty()
-                || draft.resources.volumes.values().any(|volume| volume.local_path.is_some()))
-        {
-            note!(
-                "note: local paths are {}",
-                if local.binding.is_some() { "bound on this node" } else { "copied" }
-            );
-        }
-        files = resources::pack(&draft.resources, directory, &identity.group)?;
-        local.sent = files
-            .iter()
-            .map(|(source, (reference, _))| (source.key(), reference.clone()))
-            .collect();
-        cluster.storage.local.clone_from(&local);
-        if !draft.builds.is_empty() {
-            let builder = Builder { args: &args.options.build, directory, store: &store, dry_run };
-            local.built =
-                builder.run(client, &draft.builds, &facts::plan(request, &cluster)?.apps).await?;
-            cluster.storage.local.clone_from(&local);
-            draft = facts::plan(request, &cluster)?;
-        }
-    } else {
-        ensure!(!args.options.build.build, "--build needs the project's directory");
-    }
-    if args.options.pull == Some(Pull::Never) {
-        require_images(client, &draft).await?;
-    }
-    let plan = facts::complete(client, request, &mut cluster, &draft, dry_run).await?;
-    if loaded.directory().is_some() {
-        binds::check_required(&plan.resources, is_on_only_node)?;
-    }
-    definition::classify(plan.definition())?.warn(&loaded.title);
-    let loaded = Loaded { source: ProjectSource { local, ..loaded.source }, ..loaded };
-    Ok(Planned { client, args, loaded, identity, cluster, plan, files, store })
-}
-
-fn is_edited(cluster: &Cluster, identity: &Identity) -> bool {
-    let project = cluster.projects.projects.get(&identity.group);
-    project.and_then(|project| project.revisions.last()).is_some_and(|revision| revision.edited)
-}
-
-fn options(
+/// Starts a deployment, or plans it with `--dry-run`, and prints the notes. Without `loaded`, the cluster deploys the
+/// source that it stores.
+pub(super) async fn deploy(
+    client: &Client,
+    loaded: Option<&Loaded>,
     args: &ProjectArgs,
-    loaded: &Loaded,
-    identity: &Identity,
-    cluster: &Cluster,
-    own_node: Option<String>,
-) -> Result<Options> {
-    let selection = &args.selection;
-    let is_like_docker = selection.command != Verb::Deploy && own_node.is_some();
-    let default = if is_like_docker { LocalPaths::Bind } else { LocalPaths::Copy };
-    ensure!(
-        args.options.local_paths.is_none() || loaded.directory().is_some(),
-        "--local-paths needs the project's directory"
-    );
-    let requested = args
-        .options
-        .local_paths
-        .or(loaded.project.local_paths()?)
-        .filter(|_| loaded.directory().is_some());
-    Ok(Options {
-        services: selection.services.clone(),
+    until: Until,
+) -> Result<UpResponse> {
+    let ProjectArgs { source, selection, options, .. } = args;
+    let project = match loaded {
+        Some(loaded) => {
+            loaded.selector(client, source, &selection.services).context(loaded.title.clone())?
+        }
+        None => ProjectSelector {
+            name: source.project_name.clone(),
+            profiles: source.files.profiles.clone(),
+            services: selection.services.clone(),
+            checkout: None,
+        },
+    };
+    let options = UpOptions {
+        local_paths: options.local_paths,
+        prefers_binds: selection.command != Verb::Deploy,
         without_dependencies: selection.without_dependencies,
         scale: selection.scale.clone(),
-        local_paths: identity.local_paths(cluster, requested, default)?,
-        own_node,
-        pulls_all: args.options.pull == Some(Pull::Always),
-        tolerates_unknown_images: args.options.dry_run,
-        force: args.force,
-        deployed_keys: Vec::new(),
-    })
+        recreate: selection.recreate,
+        remove_orphans: options.remove_orphans,
+        pull: match options.pull {
+            Some(Pull::Always) => native::Pull::Always,
+            Some(Pull::Never) => native::Pull::Never,
+            Some(Pull::Missing) | None => native::Pull::Missing,
+        },
+        build: options.build.build,
+        overwrite_files: options.overwrite_files,
+        no_start: selection.command == Verb::Create,
+        run: selection.command == Verb::Run,
+        protect: selection.command == Verb::Protect,
+        until,
+    };
+    let title =
+        loaded.map(|loaded| loaded.title.clone()).or(project.name.clone()).unwrap_or_default();
+    let request = UpRequest { project, options, supplied: Supplied::default() };
+    let response =
+        Box::pin(exchange(client, loaded, args, request)).await.context(title.clone())?;
+    facts::print_notes(&response.plan.notes, &response.plan.warnings);
+    if let Ok(mut definition) = definition::classify(response.definition.clone()) {
+        definition.warn(&title);
+    }
+    for name in &response.conversions {
+        volumes::wait_for_replication(client, name)
+            .await
+            .with_context(|| format!("volume {name}"))?;
+    }
+    Ok(response)
 }
 
-/// Looks at the paths that the project refers to.
-fn local_files(
-    loaded: &Loaded,
-    directory: &Path,
-    identity: &Identity,
-    options: &Options,
-    cluster: &Cluster,
-) -> Result<LocalFiles> {
-    let referenced = bramble_compose::mounted_paths(&loaded.project, &identity.group)?;
-    let mounted = referenced
-        .iter()
-        .filter(|(path, usage)| *usage == PathUse::Mount && !path.starts_with('/'));
-    let mut sources = Vec::from_iter(mounted.map(|(path, _)| path.clone()));
-    let mut texts =
-        loaded.source.compose_files.iter().filter_map(|name| loaded.source.files.get(name));
-    let uses_pwd = texts.any(|text| text.contains("$PWD") || text.contains("${PWD"));
-    let mut local = LocalFiles::default();
-    compose_files::find_local_paths(&mut local, referenced, uses_pwd, directory, &cluster.apps);
-    sources.extend(local.relative_sources.values().cloned());
-    if options.local_paths == LocalPaths::Bind && !sources.is_empty() {
-        // A directory that the first deployment creates must not make the second one a revision.
-        let missing =
-            sources.iter().filter(|path| !compose_files::locate(directory, path).exists());
-        local.paths.get_or_insert_default().extend(
-            missing.map(|path| (path.clone(), bramble_protocol::native::PathKind::Directory)),
-        );
-        local.binding = Some(binds::binding(
-            identity.binding_node(cluster, options.own_node.as_deref())?,
-            directory,
-            sources,
-        )?);
-    }
-    Ok(local)
-}
-
-async fn require_images(client: &Client, plan: &Plan) -> Result<()> {
-    let present = client.call(op::ListImages::new()).await?.parse()?;
-    for image in plan.lookups(true).iter().flat_map(|lookup| &lookup.images) {
-        ensure!(
-            present.iter().any(|view| view.reference == qualified_name(image)),
-            "no node has {image}. Load it, or remove --pull never"
-        );
-    }
-    Ok(())
-}
-
-impl Planned<'_> {
-    fn provisioner(&self) -> Provisioner<'_> {
-        Provisioner {
-            client: self.client,
-            cluster: &self.cluster,
-            identity: Some(&self.identity),
-            directory: self.loaded.directory().map(|path| &**path),
-            store: &self.store,
-            overwrites_files: self.args.options.overwrite_files,
-            dry_run: self.args.options.dry_run,
-        }
-    }
-
-    fn request(&self) -> Result<ProjectRequest> {
-        let ProjectArgs { force, options, selection, .. } = self.args;
-        let mut request = self.plan.request(&self.identity, &self.cluster)?;
-        for upload in &self.plan.resources.secrets {
-            if let (Source::Path(path), Some(directory)) = (&upload.source, self.loaded.directory())
-            {
-                let bytes = std::fs::read(compose_files::locate(directory, path))
-                    .with_context(|| format!("failed to read {path}"))?;
-                request.secrets.insert(upload.name.clone(), Some(upload.value(bytes)?));
-            }
-        }
-        // A one-off run leaves a project that was edited in the web UI as it is.
-        let keeps_edit = selection.command == Verb::Run && is_edited(&self.cluster, &self.identity);
-        match &self.loaded.origin {
-            Origin::Cluster { basis, .. } => request.basis.clone_from(basis),
-            Origin::Directory(_) if keeps_edit => {
-                request.secrets.values_mut().for_each(|value| *value = None)
-            }
-            Origin::Directory(_) if self.loaded.source.is_too_large() => {
-                request.source = Some(ProjectSource::default())
-            }
-            Origin::Directory(_) => request.source = Some(self.loaded.source.clone()),
-        }
-        request.options = ApplyOptions {
-            partial: !selection.services.is_empty(),
-            has_local_files: self.loaded.directory().is_some(),
-            unchecked: *force,
-            discard_edits: is_edited(&self.cluster, &self.identity),
-            release_images: options.pull == Some(Pull::Always),
-            restart_reloaded: selection.command != Verb::Deploy,
-            no_start: selection.command == Verb::Create,
-            recreate: if keeps_edit { Recreate::None } else { selection.recreate },
+async fn exchange(
+    client: &Client,
+    loaded: Option<&Loaded>,
+    args: &ProjectArgs,
+    mut request: UpRequest,
+) -> Result<UpResponse> {
+    let mut sources = LocalSources::default();
+    for _ in 0..REQUESTS_MAX {
+        let operation = op::DeployProject::new().force(args.force).dry_run(args.options.dry_run);
+        let mut response = client.send(operation, &request).await?.parse()?;
+        let Some(needs) = response.needs.take() else { return Ok(response) };
+        let (Some(loaded), Some(checkout)) = (loaded, &request.project.checkout) else {
+            bail!("the deployment needs the project's directory");
         };
-        Ok(request)
+        let supplier = Supplier { client, loaded, checkout, args, response: &response };
+        Box::pin(supplier.supply(needs, &mut sources, &mut request.supplied)).await?;
     }
+    bail!("the project's files or volumes keep changing. Nothing was deployed. Try again")
+}
 
-    /// Prints what the deployment would do.
-    pub async fn show(&self, global: &GlobalArgs) -> Result<u8> {
-        let request = self.request()?;
-        let provisioner = self.provisioner();
-        provisioner.apply(&self.files, provisioner.prepare(&self.plan.resources).await?).await?;
-        request
-            .secrets
-            .keys()
-            .for_each(|name| note!("note: the deployment stores the secret {name}"));
-        let response = self
-            .client
-            .send(op::ApplyProject::new(&self.identity.group).dry_run(true), &request)
-            .await?;
-        let plan = response.parse()?;
-        facts::print_notes(&plan.notes, &plan.warnings);
-        let mut definition = definition::classify(self.plan.definition())?;
-        definition.preserve_instance_counts(self.client).await?;
-        let mut json = response.json;
-        if let Definition::One { body, .. } | Definition::Apps(body) = definition {
-            json["definition"] = body;
-        }
-        dry_run::print_changes(self.client, global, &plan.changes, &json).await
-    }
+struct Supplier<'a> {
+    client: &'a Client,
+    loaded: &'a Loaded,
+    checkout: &'a Checkout,
+    args: &'a ProjectArgs,
+    response: &'a UpResponse,
+}
 
-    /// Creates what the apps need, and starts their deployment.
-    pub async fn execute(&self) -> Result<Submitted> {
-        let Self { client, args, plan, cluster, .. } = self;
-        let group = &self.identity.group;
-        let request = self.request()?;
-        let force = args.force
-            || replaces_own_deployment(client, group, args.selection.command != Verb::Deploy)
-                .await?;
-        let provisioner = self.provisioner();
-        let prepared = Box::pin(provisioner.prepare(&plan.resources)).await?;
-        let binds = Some(&plan.resources.binds)
-            .filter(|binds| !binds.is_empty() && self.loaded.directory().is_some());
-        if binds.is_some() || !prepared.is_empty() || !self.files.is_empty() {
-            self.check(&request, force).await?;
+impl Supplier<'_> {
+    async fn supply(
+        &self,
+        needs: Needs,
+        sources: &mut LocalSources,
+        supplied: &mut Supplied,
+    ) -> Result<()> {
+        let Self { client, loaded, checkout, args, response } = *self;
+        let directory =
+            loaded.directory().context("the deployment needs the project's directory")?;
+        let (dry_run, store) = (args.options.dry_run, &ProjectImages::new(client, &response.group));
+        // The cluster gets only what the project's own files name.
+        let find = |path: &str| {
+            let is_named = checkout.source.local.paths.iter().any(|paths| paths.contains_key(path));
+            ensure!(is_named, "the cluster has asked for {path}, which the project does not use");
+            Ok(locate(directory, path))
+        };
+        if needs.confirmation {
+            loaded.confirm_discard(client, &response.name, args.options.yes || dry_run).await?;
+            supplied.discards_edit = true;
         }
-        if let Some(binds) = binds {
-            binds::bind(client, cluster, group, binds).await?;
-        }
-        Box::pin(provisioner.apply(&self.files, prepared)).await?;
-        let response = client.send(op::ApplyProject::new(group).force(force), &request).await?;
-        let mut submitted = Submitted::of_project(&response.parse()?);
-        plan.removed.iter().for_each(|id| note!("note: removing {id}, which is not in the file"));
-        submitted.group = Some(group.clone());
-        Ok(submitted)
-    }
-
-    /// Fails if the cluster would reject the deployment.
-    async fn check(&self, request: &ProjectRequest, force: bool) -> Result<()> {
-        let dry_run = op::ApplyProject::new(&self.identity.group).dry_run(true);
-        let mut changes = self.client.send(dry_run, request).await?.parse()?.changes;
-        changes.retain(|change| change.action != PlannedAction::Unchanged);
-        if force || changes.is_empty() {
-            return Ok(());
-        }
-        let active = self.client.deployments().await?.parse()?;
-        let mut locked = active.iter().flat_map(|deployment| &deployment.affected_apps);
-        if let Some(id) = locked.find(|id| changes.iter().any(|change| change.id == **id)) {
-            bail!(
-                "{id} is locked by a deployment in progress. Nothing was changed. Wait for it to finish, or add --force"
+        for path in needs.secrets {
+            let value =
+                std::fs::read(find(&path)?).with_context(|| format!("failed to read {path}"))?;
+            ensure!(
+                value.len() <= SECRET_BYTES_MAX,
+                "{path} has {} bytes, but a secret must have 1 to {SECRET_BYTES_MAX}",
+                value.len()
             );
+            supplied.secrets.insert(path, value);
         }
+        needs.hashes.into_iter().try_for_each(|source| sources.read(source, find))?;
+        for (source, list) in needs.differences {
+            sources.compare(source, &list, find)?;
+        }
+        if !needs.builds.is_empty() {
+            let mut builds = bramble_compose::builds(&loaded.project, &response.name)?;
+            builds.retain(|build| needs.builds.iter().any(|id| id.as_str() == build.app));
+            let apps = response.definition.as_array().map_or(&[][..], Vec::as_slice);
+            let builder = Builder { args: &args.options.build, directory, store, dry_run };
+            supplied.built = Some(builder.run(client, &builds, apps).await?);
+        }
+        binds::check_required(&response.required_paths)?;
+        supplied.is_bound |= !response.required_paths.is_empty() || needs.binds.is_some();
+        if let Some(request) = &needs.binds {
+            let is_named = |path: &String| checkout.absolute_paths.values().any(|own| own == path);
+            ensure!(
+                request.paths.iter().all(|bound| is_named(&bound.path)),
+                "the cluster has asked for a path that the project does not use"
+            );
+            binds::bind(client, &response.group, request).await?;
+        }
+        for upload in &needs.uploads {
+            sources.upload(store, upload).await.context("failed to send local files")?;
+        }
+        supplied.files = sources.hashed();
         Ok(())
     }
 }
 
-/// Returns whether the project's deployments in progress may be replaced, because they affect nothing else
-/// and are failing. With `always`, they need not be failing.
-pub(super) async fn replaces_own_deployment(
-    client: &Client,
-    group: &str,
-    always: bool,
-) -> Result<bool> {
-    let is_own = |id: &String| id.starts_with(&format!("/{group}/"));
-    let deployments = client.deployments().await?.parse()?;
-    let own = deployments.iter().filter(|deployment| deployment.affected_apps.iter().any(is_own));
-    let ids: Vec<&String> = own.flat_map(|deployment| &deployment.affected_apps).collect();
-    if ids.is_empty() || !ids.iter().all(|id| is_own(id)) {
-        return Ok(false);
-    }
-    for id in ids {
-        let Some(why) = client
-            .call(op::ExplainApp::new(id))
-            .await
-            .ok()
-            .and_then(|response| response.parse().ok())
-        else {
-            continue;
-        };
-        let is_failing =
-            why.delay_seconds > 0 || why.outlook.unplaced > 0 || !why.alerts.is_empty();
-        if always
-            || is_failing
-            || (why.last_failure.is_some()
-                && why.running.saturating_sub(why.not_ready) < why.instances)
-        {
-            return Ok(true);
+/// Prints the plan of a dry run.
+pub(super) async fn show(client: &Client, global: &GlobalArgs, response: UpResponse) -> Result<u8> {
+    let mut json = json!(response.plan);
+    if global.json
+        && let Ok(mut definition) = definition::classify(response.definition)
+    {
+        definition.preserve_instance_counts(client).await?;
+        if let Definition::One { body, .. } | Definition::Apps(body) = definition {
+            json["definition"] = body;
         }
     }
-    Ok(false)
+    dry_run::print_changes(client, global, &response.plan.changes, &json).await
 }

@@ -82,6 +82,7 @@ pub enum Verb {
     Up,
     Create,
     Run,
+    Protect,
 }
 
 #[derive(Args, Debug)]

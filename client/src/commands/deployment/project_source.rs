@@ -1,15 +1,15 @@
 //! Loads a project from this host's files, or from the source that the cluster stores.
 
 use super::compose_files::{self, InputFile};
-use super::facts;
 use super::project_args::SourceArgs;
+use super::{binds, facts};
 use crate::api::Client;
 use crate::commands::terminal::confirm;
 use crate::output::note;
 use anyhow::{Context, Result, ensure};
-use bramble_compose::{Cluster, Identity, Naming, Project, load_stored};
+use bramble_compose::{PathUse, Project, load_stored};
 use bramble_core::remedy::Operation;
-use bramble_protocol::native::ProjectSource;
+use bramble_protocol::native::{Checkout, ProjectSelector, ProjectSource};
 use bramble_protocol::operations as op;
 use similar::TextDiff;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,7 @@ pub(super) struct Loaded {
 
 pub(super) enum Origin {
     Directory(PathBuf),
-    Cluster { name: String, basis: String },
+    Cluster,
 }
 
 pub(super) fn read_files(path: Option<&str>, args: &SourceArgs) -> Result<Vec<InputFile>> {
@@ -47,24 +47,25 @@ pub(super) async fn fetch(
     client: &Client,
     name: &str,
     revision: Option<u64>,
-) -> Result<(ProjectSource, String)> {
+) -> Result<ProjectSource> {
     let missing = || {
         format!(
             "the cluster has no such source of a project named {name}. Run the command in the project's directory"
         )
     };
     let stored = client.call(op::GetProjectSource::new(name).revision(revision)).await?.parse()?;
-    Ok((stored.source.with_context(missing)?, stored.basis))
-}
-
-/// Returns the unknown keys in the files of the deployed revision, if there is one that this user may read.
-pub(super) async fn deployed_keys(client: &Client, identity: &Identity) -> Vec<String> {
-    let Ok((source, _)) = fetch(client, &identity.group, None).await else { return Vec::new() };
-    let project = load_stored(&source, &identity.name, &[]);
-    project.map(|project| project.unknown_keys().to_vec()).unwrap_or_default()
+    stored.source.with_context(missing)
 }
 
 impl Loaded {
+    /// Returns `None` if the stored source applies. A job that runs in the wrong directory must fail, whatever its
+    /// environment has, so only `--project-name` selects that.
+    pub fn of_directory(args: &SourceArgs, services: &[String]) -> Result<Option<Self>> {
+        if stored_name(None, args).is_some() && args.project_name.is_some() {
+            return Ok(None);
+        }
+        Self::of_files(&read_files(None, args)?, args, services).map(Some)
+    }
     pub async fn open(client: &Client, args: &SourceArgs, services: &[String]) -> Result<Self> {
         match stored_name(None, args) {
             Some(name) => Self::stored(client, &name, args, services).await,
@@ -86,7 +87,7 @@ impl Loaded {
         args: &SourceArgs,
         services: &[String],
     ) -> Result<Self> {
-        let (mut source, basis) = fetch(client, name, None).await?;
+        let mut source = fetch(client, name, None).await?;
         if !args.files.profiles.is_empty() {
             source.profiles.clone_from(&args.files.profiles);
         }
@@ -95,42 +96,55 @@ impl Loaded {
             .get(&bramble_compose::project_id(name))
             .map_or(name, |project| &project.spec.name);
         let project = load_stored(&source, name, services)?;
-        Ok(Self {
-            project,
-            source,
-            title: name.into(),
-            origin: Origin::Cluster { name: name.into(), basis },
-        })
+        Ok(Self { project, source, title: name.into(), origin: Origin::Cluster })
     }
 
     pub fn directory(&self) -> Option<&PathBuf> {
         match &self.origin {
             Origin::Directory(path) => Some(path),
-            Origin::Cluster { .. } => None,
+            Origin::Cluster => None,
         }
     }
 
-    /// Returns whether all local paths that the project refers to exist on this host.
-    pub fn has_local_paths(&self, group: &str) -> bool {
-        let Some(directory) = self.directory() else { return false };
-        let exists =
-            |path: &str| path.starts_with('/') || compose_files::locate(directory, path).exists();
-        bramble_compose::mounted_paths(&self.project, group)
-            .is_ok_and(|paths| paths.iter().all(|(path, _)| exists(path)))
-    }
-
-    pub fn identify(&self, args: &SourceArgs, cluster: &Cluster) -> Result<Identity> {
-        let path = match &self.origin {
-            Origin::Directory(path) => path,
-            Origin::Cluster { name, .. } => return Ok(Identity::named(name, cluster)),
+    /// Describes the files and the paths that they refer to, for the leader.
+    pub fn selector(
+        &self,
+        client: &Client,
+        args: &SourceArgs,
+        services: &[String],
+    ) -> Result<ProjectSelector> {
+        let mut selector = ProjectSelector {
+            name: args.project_name.clone(),
+            services: services.into(),
+            ..<_>::default()
         };
-        let canonical = path.canonicalize().unwrap_or_else(|_| path.clone());
-        let naming = Naming {
-            explicit: args.project_name.as_deref(),
-            directory: &canonical.to_string_lossy(),
-            directory_name: &path.file_name().unwrap_or_default().to_string_lossy(),
+        let Some(directory) = self.directory() else {
+            return Ok(ProjectSelector { name: Some(self.title.clone()), ..selector });
         };
-        Identity::of_files(&self.project, naming, cluster).map_err(facts::explained)
+        let referenced =
+            bramble_compose::mounted_paths(&self.project, "project").map_err(facts::explained)?;
+        let mounted = referenced
+            .iter()
+            .filter(|(path, usage)| *usage == PathUse::Mount && !path.starts_with('/'));
+        let mut mounted = Vec::from_iter(mounted.map(|(path, _)| path.clone()));
+        let mut source = self.source.clone();
+        let mut texts = source.compose_files.iter().filter_map(|name| source.files.get(name));
+        let uses_pwd = texts.any(|text| text.contains("$PWD") || text.contains("${PWD"));
+        compose_files::find_local_paths(&mut source.local, referenced, uses_pwd, directory);
+        mounted.extend(source.local.relative_sources.values().cloned());
+        selector.checkout = Some(Checkout {
+            source,
+            directory: directory
+                .canonicalize()
+                .unwrap_or_else(|_| directory.clone())
+                .to_string_lossy()
+                .into(),
+            directory_name: directory.file_name().unwrap_or_default().to_string_lossy().into(),
+            names_files: args.files.names_files(),
+            is_on_node: client.is_local(),
+            absolute_paths: binds::absolute_paths(directory, mounted)?,
+        });
+        Ok(selector)
     }
 
     /// Shows how the files differ from a source that was edited in the web UI, and asks unless `is_confirmed`.
@@ -140,7 +154,7 @@ impl Loaded {
         name: &str,
         is_confirmed: bool,
     ) -> Result<()> {
-        let (stored, _) = fetch(client, name, None).await?;
+        let stored = fetch(client, name, None).await?;
         if stored.has_text_of(&self.source) {
             return Ok(());
         }

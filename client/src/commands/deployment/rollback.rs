@@ -1,6 +1,5 @@
 //! `rollback`: rolls an app or a project back to an earlier version.
 
-use super::project::replaces_own_deployment;
 use super::submit::Submitted;
 use super::{dry_run, facts};
 use crate::api::Client;
@@ -80,15 +79,16 @@ pub(super) async fn project(
             Operation::ProjectHistory { project: name.to_string() }
         )
     })?;
-    let force = args.force || replaces_own_deployment(client, &project_id(name), true).await?;
+
     let request = op::RollBackProject::new(name)
         .revision(revision)
         .allow_volumes(args.allow_volumes)
         .unchecked(args.force)
-        .force(force)
+        .force(args.force)
         .dry_run(args.dry_run);
     let response = client.call(request).await?;
     let plan = response.parse()?;
+    facts::print_notes(&plan.notes, &plan.warnings);
     let submitted = Submitted::of_project(&plan);
     if args.dry_run {
         return dry_run::print_changes(client, global, &plan.changes, &response.json).await;

@@ -85,7 +85,7 @@ fn check_promotable(deployment: &DeploymentView, name: &str) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::wait::promotion_prompts;
+
     use bramble_protocol::native::InstanceSetView;
 
     fn view(id: &str, app: &str, phase: &str) -> DeploymentView {
@@ -139,15 +139,15 @@ mod tests {
 
     #[test]
     fn only_waiting_deployments_prompt_for_promotion() {
-        assert_eq!(promotion_prompts(&view("d", "/a", "canary")), [""; 0]);
-        let lines = promotion_prompts(&view("d", "/g/a", "canary-waiting"));
+        assert_eq!(view("d", "/a", "canary").promotion_prompts(), [""; 0]);
+        let lines = view("d", "/g/a", "canary-waiting").promotion_prompts();
         assert_eq!(
             lines,
             ["/g/a: canary awaiting promotion, 1/1 new and 8/9 old instances ready. Run \
                  `bramble deployment promote g/a` to continue or `bramble deployment withdraw g/a` to roll back"]
         );
         assert!(
-            promotion_prompts(&view("d", "/a", "green-waiting"))[0]
+            view("d", "/a", "green-waiting").promotion_prompts()[0]
                 .contains("blue/green deployment awaiting promotion")
         );
     }

@@ -1,17 +1,19 @@
 //! Starts a deployment of apps, and reports what it leaves behind.
 
 use super::definition::Definition;
-use super::facts::print_notes;
+
 use crate::api::ApiResponse;
 use crate::api::Client;
 use crate::api::marathon::DeploymentResult;
-use crate::commands::data::project_files::{SEEDS, remove_unused_files};
+
 use crate::commands::wait::{self, WaitArgs};
 use crate::output::note;
 use anyhow::{Result, bail};
 use bramble_core::model::PROVIDER_NAMED;
 use bramble_core::remedy::Operation;
-use bramble_protocol::native::{PlannedAction, ProjectPlan, UpdateState, UpdateView};
+use bramble_protocol::native::{
+    PlannedAction, ProgressState, ProjectPlan, UpResponse, UpdateState, UpdateView,
+};
 use bramble_protocol::operations as op;
 use bramble_protocol::rest::parse::Kind;
 use http::StatusCode;
@@ -24,9 +26,11 @@ pub(super) struct Submitted {
     pub pending: Vec<String>,
     /// A line for each service of a project.
     pub summary: String,
+    /// Whether the problems of its volumes have yet to be reported.
     has_volumes: bool,
-    /// The group of a Compose project, without its leading slash.
-    pub group: Option<String>,
+    is_project: bool,
+    /// Whether the response has shown that there is nothing to wait for.
+    pub is_done: bool,
 }
 
 pub(super) async fn submit(
@@ -56,17 +60,25 @@ pub(super) async fn submit(
         pending: apps.into_iter().map(|(id, _)| id).collect(),
         summary: String::new(),
         has_volumes,
-        group: None,
+        is_project: false,
+        is_done: false,
     })
 }
 
 impl Submitted {
-    /// Also prints the plan's notes.
+    pub fn of_up(UpResponse { plan, progress, .. }: &UpResponse) -> Self {
+        let is_done = progress.state == ProgressState::Succeeded && progress.warnings.is_empty();
+        Self { is_done, ..Self::of_project(plan) }
+    }
+
     pub fn of_project(plan: &ProjectPlan) -> Self {
-        print_notes(&plan.notes, &plan.warnings);
-        let kept = plan.changes.iter().filter(|change| change.action != PlannedAction::Remove);
+        let kept = plan
+            .changes
+            .iter()
+            .filter(|change| change.action != PlannedAction::Remove && !change.is_job);
         let lines = plan.changes.iter().map(|change| {
             let effect = match change.action {
+                PlannedAction::Create if change.is_job => "scheduled",
                 PlannedAction::Create => "created",
                 PlannedAction::Restart => "recreated",
                 PlannedAction::Update => "updated",
@@ -84,8 +96,9 @@ impl Submitted {
             ),
             pending: kept.map(|change| change.id.clone()).collect(),
             summary: lines.collect(),
-            has_volumes: plan.changes.iter().any(|change| !change.named_volumes.is_empty()),
-            group: None,
+            has_volumes: false,
+            is_project: true,
+            is_done: false,
         }
     }
 
@@ -94,6 +107,9 @@ impl Submitted {
     }
 
     pub async fn wait(&self, client: &Client, wait: &WaitArgs) -> Result<()> {
+        if self.is_done {
+            return Ok(());
+        }
         let result = self.response.parse().unwrap_or_default();
         wait::wait_for_deployment(
             client,
@@ -107,8 +123,8 @@ impl Submitted {
 
     /// Adds the fields of a project's only app, which scripts read from `--json`.
     pub async fn describe_single_app(&mut self, client: &Client) -> Result<()> {
-        if let ([id], Some(_), Some(fields)) =
-            (&self.pending[..], &self.group, self.response.json.as_object_mut())
+        if let ([id], true, Some(fields)) =
+            (&self.pending[..], self.is_project, self.response.json.as_object_mut())
             && let Value::Object(app) = client.app(id).await?.json["app"].take()
         {
             for (name, value) in app {
@@ -118,13 +134,10 @@ impl Submitted {
         Ok(())
     }
 
-    /// Reports the problems of the apps' volumes, and frees the space of their initial files.
+    /// Reports the problems of the apps' volumes.
     pub async fn finish(&self, client: &Client) {
         if self.has_volumes {
             warn_about_volumes(client, &self.pending()).await;
-        }
-        if let Some(group) = self.group.as_ref().filter(|_| self.has_volumes) {
-            remove_unused_files(client, group, SEEDS).await;
         }
     }
 }

@@ -15,8 +15,7 @@ use bramble_protocol::native::{AppImage, PullPolicy, UpdateState};
 use bramble_protocol::operations as op;
 use clap::Args;
 use serde_json::json;
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Args, Debug)]
 pub struct OutdatedArgs {
@@ -158,24 +157,22 @@ async fn update_together(
         .rollback(options.rollback)
         .timeout(Some(options.timeout));
     let started = client.call(request).await?.parse()?;
-    let updates = loop {
-        let all = with_retries(|| client.call(op::ListAppImages::new())).await?.parse()?;
-        let updates = all.into_iter().filter_map(|image| Some((image.app, image.update?)));
-        let own = std::collections::BTreeMap::from_iter(
-            updates.filter(|(_, update)| update.deployment_id == started.deployment_id),
-        );
-        if own.values().all(|update| update.state != UpdateState::Running) {
-            break own;
-        }
-        tokio::time::sleep(Duration::from_millis(wait::POLL_INTERVAL_MS)).await;
-    };
+    let ids = Vec::from_iter(images.iter().map(|image| image.app.as_str()));
+    // The leader enforces the timeout.
+    let verdict = WaitArgs { timeout: u64::MAX, ..WaitArgs::until(Until::Updated) };
+    wait::wait_for_deployment(client, &started.deployment_id, &started.version, &ids, &verdict)
+        .await?;
+    let all = with_retries(|| client.call(op::ListAppImages::new())).await?.parse()?;
+    let updates = all.into_iter().filter_map(|image| Some((image.app, image.update?)));
+    let updates = BTreeMap::from_iter(
+        updates.filter(|(_, update)| update.deployment_id == started.deployment_id),
+    );
     let wait = WaitArgs { timeout: options.timeout, ..WaitArgs::until(Until::Settled) };
     let Some(failure) = updates.values().find_map(|update| update.failure.as_ref()) else {
         ensure!(
             updates.values().all(|update| update.state == UpdateState::Succeeded),
             "{target}: the update was rolled back or superseded"
         );
-        let ids = Vec::from_iter(images.iter().map(|image| image.app.as_str()));
         return wait::wait_for_deployment(
             client,
             &started.deployment_id,

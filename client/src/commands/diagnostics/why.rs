@@ -3,13 +3,13 @@
 use crate::api::{ApiResponse, Client};
 use crate::commands::args::GlobalArgs;
 use crate::commands::batch::{frameworks, jobs};
-use crate::commands::wait;
 use crate::commands::workloads::names;
 use crate::output::{print, print_json};
 use crate::table::age;
 use anyhow::Result;
 use bramble_core::alerts::AlertScope;
 use bramble_core::remedy::Operation;
+use bramble_protocol::native::DeploymentView;
 use bramble_protocol::native::{ForecastView, ObstacleView, PortConflictView, TaskExitView, Why};
 use bramble_protocol::operations as op;
 use clap::Args;
@@ -62,7 +62,7 @@ async fn explain(client: &Client, global: &GlobalArgs, response: ApiResponse<Why
         let all = client.call(op::ListDeployments::new()).await?.parse()?;
         let affecting = all.iter().filter(|deployment| why.deployments.contains(&deployment.id));
         affecting
-            .flat_map(wait::promotion_prompts)
+            .flat_map(DeploymentView::promotion_prompts)
             .for_each(|line| text.push_str(&format!("{line}\n")));
     }
     print(&text)?;
@@ -85,6 +85,11 @@ fn render(why: &Why) -> String {
     if has_no_problems(why) {
         lines.push("no problems found".into());
     }
+    lines.extend(
+        why.failed_deployment
+            .iter()
+            .map(|reason| format!("the project's last deployment failed: {reason}")),
+    );
     if let Some(rollback) = &why.taken_back {
         lines.push(format!(
             "version {} was rolled back at {}: {}",
@@ -133,7 +138,8 @@ fn render(why: &Why) -> String {
 fn has_no_problems(why: &Why) -> bool {
     let ready = why.running.saturating_sub(why.not_ready) + why.completed;
     let no_recent_exits = why.ends.iter().all(|exit| exit.seconds_ago >= RECENT_EXIT_S);
-    let settled = why.deployments.is_empty() && why.taken_back.is_none();
+    let settled =
+        why.deployments.is_empty() && why.taken_back.is_none() && why.failed_deployment.is_none();
     why.alerts.is_empty()
         && why.lost_ports.is_empty()
         && why.unreached.is_empty()

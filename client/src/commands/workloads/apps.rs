@@ -163,12 +163,46 @@ pub async fn control(
         Some(app) => vec![app],
         None => names::resolve(client, name).await?,
     };
+    if apps.len() > 1 {
+        return control_all(client, global, action, &apps, args).await;
+    }
     let affected =
         if apps.is_empty() { Vec::from_iter(names::app(client, name).await) } else { apps.clone() };
     groups::check(client, action, &affected).await?;
     let code = Box::pin(request_action(client, global, action, name, apps, args)).await?;
     groups::wait_like_docker(client, action, &affected, &args.wait).await;
     Ok(code)
+}
+
+/// Only their own `stop` can lock stopped services.
+fn overrides_locks(apps: &[App], args: &AppArgs) -> bool {
+    let is_stopped = |app: &App| app.instances == 0 && app.labels.contains_key(LABEL_LIFECYCLE);
+    args.force || (!apps.is_empty() && apps.iter().all(is_stopped))
+}
+
+fn verb(action: Action) -> &'static str {
+    match action {
+        Action::Stop => "stopping",
+        Action::Start => "starting",
+        Action::Restart => "restarting",
+    }
+}
+
+async fn control_all(
+    client: &Client,
+    global: &GlobalArgs,
+    action: Action,
+    apps: &[App],
+    args: &AppArgs,
+) -> Result<u8> {
+    groups::apply_to_all(client, action, apps, overrides_locks(apps, args), &args.wait).await?;
+    let (verb, ids) = (verb(action), Vec::from_iter(apps.iter().map(|app| app.id.clone())));
+    match (global.json, args.wait.wait) {
+        (true, _) => print_json(&json!({ "apps": ids })),
+        (false, true) => print(&format!("{verb} {}: done\n", ids.join(", "))),
+        (false, false) => print(&format!("{verb} {}\n", ids.join(", "))),
+    }
+    .map(|()| 0)
 }
 
 /// `apps` is empty if `name` is the ID of an app or a pod.
@@ -180,28 +214,8 @@ async fn request_action(
     apps: Vec<App>,
     args: &AppArgs,
 ) -> Result<u8> {
-    // Only their own `stop` can lock stopped services.
-    let is_stopped = |app: &App| app.instances == 0 && app.labels.contains_key(LABEL_LIFECYCLE);
-    let mut force = args.force || (!apps.is_empty() && apps.iter().all(is_stopped));
-    let verb = match action {
-        Action::Stop => "stopping",
-        Action::Start => "starting",
-        Action::Restart => "restarting",
-    };
-    let id = match &apps[..] {
-        [] => name,
-        [app] => &app.id,
-        _ => {
-            let ids = Vec::from_iter(apps.iter().map(|app| app.id.clone()));
-            groups::apply(client, action, apps, force, &args.wait).await?;
-            return match (global.json, args.wait.wait) {
-                (true, _) => print_json(&json!({ "apps": ids })),
-                (false, true) => print(&format!("{verb} {}: done\n", ids.join(", "))),
-                (false, false) => print(&format!("{verb} {}\n", ids.join(", "))),
-            }
-            .map(|()| 0);
-        }
-    };
+    let (mut force, verb) = (overrides_locks(&apps, args), verb(action));
+    let id = apps.first().map_or(name, |app| &app.id);
     let instances = match action {
         Action::Stop => {
             force |= is_only_scaling(client, id).await;
@@ -322,7 +336,7 @@ pub async fn remove(
         if bramble_compose::project_id(name) == name {
             let _no_project = client.call(op::RemoveProject::new(name)).await;
         }
-        remove_unused_files(client, app.trim_matches('/'), "").await;
+        remove_unused_files(client, app.trim_matches('/')).await;
     }
     if !global.json && !volumes && !group {
         match volumes::retention_notice(client, app).await {

@@ -1,15 +1,14 @@
-//! Stops, starts and restarts several apps, in the order of their dependencies.
+//! Asks the leader to stop, start, restart or remove several apps, which it does in the order of their dependencies.
 
-use super::names::in_start_order;
-use crate::api::marathon::{App, DeploymentResult};
-use crate::api::{ApiResponse, Client};
-use crate::commands::stranded;
+use crate::api::Client;
+use crate::api::marathon::App;
 use crate::commands::wait::{self, Until, WaitArgs};
 use crate::output::note;
 use anyhow::Result;
+use bramble_core::model::AppId;
+use bramble_protocol::native::{ControlAction, ControlRequest, ControlResponse, Target};
 use bramble_protocol::operations as op;
 use http::StatusCode;
-use serde_json::{Value, json};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -18,59 +17,70 @@ pub enum Action {
     Restart,
 }
 
-/// Applies an action. It waits for all steps but the last even without `wait`, to keep the order.
-pub async fn apply(
+impl Action {
+    pub fn of(self, target: Target) -> ControlRequest {
+        let action = match self {
+            Self::Stop => ControlAction::Stop,
+            Self::Start => ControlAction::Start,
+            Self::Restart => ControlAction::Restart,
+        };
+        ControlRequest { target, action }
+    }
+
+    /// Returns the state in which Docker's command leaves its containers.
+    pub fn until(self) -> Until {
+        if self == Self::Stop { Until::Stopped } else { Until::Started }
+    }
+}
+
+pub fn target(ids: impl IntoIterator<Item = String>) -> Target {
+    Target::Apps(ids.into_iter().map(AppId::new).collect())
+}
+
+/// Sends a request, and prints its notes.
+pub async fn request(
+    client: &Client,
+    request: &ControlRequest,
+    force: bool,
+) -> Result<ControlResponse> {
+    let response = client.send(op::ControlServices::new().force(force), request).await?.parse()?;
+    response.notes.iter().for_each(|text| note!("{text}"));
+    Ok(response)
+}
+
+pub async fn follow(client: &Client, response: &ControlResponse, wait: &WaitArgs) -> Result<()> {
+    let apps = Vec::from_iter(response.apps.iter().map(AppId::as_str));
+    wait::wait_for_deployment(client, &response.deployment_id, &response.version, &apps, wait).await
+}
+
+/// Applies an action, and waits as Docker does.
+pub async fn apply(client: &Client, action: Action, target: Target, force: bool) -> Result<()> {
+    follow(
+        client,
+        &request(client, &action.of(target), force).await?,
+        &WaitArgs::until(action.until()),
+    )
+    .await
+}
+
+/// Applies an action to the apps of a name. Without `--wait`, it waits only for containers.
+pub async fn apply_to_all(
     client: &Client,
     action: Action,
-    apps: Vec<App>,
+    apps: &[App],
     force: bool,
     wait: &WaitArgs,
 ) -> Result<()> {
-    let scale = |app: &App, instances: u64| json!({ "id": app.id, "instances": instances });
-    let (stopped, running): (Vec<App>, Vec<App>) =
-        apps.into_iter().partition(|app| app.instances == 0);
-    let mut last = Vec::new();
-    if action == Action::Stop {
-        let between = if wait.wait { *wait } else { WaitArgs { until: Until::Stopped, ..*wait } };
-        for layer in in_start_order(running).iter().rev() {
-            finish(client, std::mem::take(&mut last), &between).await?;
-            let updates: Value = layer.iter().map(|app| scale(app, 0)).collect();
-            last.push((client.update_apps(&updates, force).await?, Vec::new()));
-        }
-    } else {
-        for app in in_start_order(running).iter().flatten().filter(|_| action == Action::Restart) {
-            last.push((client.restart_app(&app.id, force).await?, vec![app.id.clone()]));
-        }
-        let mut updates = Vec::new();
-        for app in &stopped {
-            updates.push(scale(app, previous_count(client, &app.id).await?));
-        }
-        if !updates.is_empty() {
-            last.push((client.update_apps(&updates.into(), force).await?, ids(&stopped)));
-        }
+    let response = request(client, &action.of(target(ids(apps))), force).await?;
+    if wait.wait {
+        return follow(client, &response, wait).await;
     }
-    if wait.wait { finish(client, last, wait).await } else { Ok(()) }
-}
-
-async fn finish(
-    client: &Client,
-    started: Vec<(ApiResponse<DeploymentResult>, Vec<String>)>,
-    wait: &WaitArgs,
-) -> Result<()> {
-    for (response, ids) in started {
-        let (result, ids) = (response.parse()?, ids.iter().map(String::as_str).collect::<Vec<_>>());
-        // With no apps to watch, only the end of the deployment counts.
-        let is_watching = !ids.is_empty() || wait.until == Until::Stopped;
-        let wait =
-            WaitArgs { until: if is_watching { wait.until } else { <_>::default() }, ..*wait };
-        wait::wait_for_deployment(
-            client,
-            &wait::deployment_of(&result),
-            &result.version,
-            &ids,
-            &wait,
-        )
-        .await?;
+    if apps.iter().any(App::has_docker_lifecycle)
+        && (action == Action::Stop || !wait::warn_of_lost_nodes(client, ids(apps)).await?)
+        && let Err(error) =
+            follow(client, &response, &WaitArgs { until: action.until(), ..*wait }).await
+    {
+        note!("warning: {error:#}");
     }
     Ok(())
 }
@@ -97,13 +107,6 @@ pub async fn previous_count(client: &Client, id: &str) -> Result<u64> {
     Ok(1)
 }
 
-/// Stops apps, and warns of the tasks that cannot stop now instead of waiting for their nodes.
-pub async fn stop(client: &Client, apps: Vec<App>, wait: &WaitArgs) -> Result<()> {
-    let ids = ids(&apps);
-    apply(client, Action::Stop, apps, true, &WaitArgs { until: Until::Stopped, ..*wait }).await?;
-    stranded::warn(client, &ids).await.map(drop)
-}
-
 fn ids(apps: &[App]) -> Vec<String> {
     apps.iter().map(|app| app.id.clone()).collect()
 }
@@ -115,7 +118,7 @@ pub async fn wait_like_docker(client: &Client, action: Action, apps: &[App], wai
         return;
     }
     let finished = async {
-        if action != Action::Stop && stranded::warn(client, &ids(apps)).await? {
+        if action != Action::Stop && wait::warn_of_lost_nodes(client, ids(apps)).await? {
             return Ok(());
         }
         for deployment in client.deployments().await?.parse()? {
@@ -131,7 +134,7 @@ pub async fn wait_like_docker(client: &Client, action: Action, apps: &[App], wai
                 .await?;
         }
         if action == Action::Stop {
-            stranded::warn(client, &ids(apps)).await?;
+            wait::warn_of_lost_nodes(client, ids(apps)).await?;
         }
         anyhow::Ok(())
     };
@@ -142,38 +145,10 @@ pub async fn wait_like_docker(client: &Client, action: Action, apps: &[App], wai
 
 /// Fails if an action would leave a container unable to start.
 pub async fn check(client: &Client, action: Action, apps: &[App]) -> Result<()> {
-    if action == Action::Restart && apps.iter().any(App::has_docker_lifecycle) {
-        check_drains(client, apps).await?;
-    }
-    check_ports(client, action, apps).await
-}
-
-/// Fails if an app has a task that cannot leave its drained node.
-async fn check_drains(client: &Client, apps: &[App]) -> Result<()> {
-    let agents = client.call(op::ListAgents::new()).await?.parse()?;
-    for agent in agents.iter().filter(|agent| agent.reachable && agent.drain.is_some()) {
-        let tasks = client.call(op::GetDrain::new(&agent.id)).await?.parse()?.tasks;
-        let mut staying = tasks.iter().filter(|task| task.stranded);
-        if let Some(task) = staying.find(|task| apps.iter().any(|app| app.id == task.app)) {
-            anyhow::bail!(
-                "{0} could not start again, because {1} is drained. Nothing was stopped. Run `{2}` first",
-                task.app,
-                agent.name,
-                bramble_core::remedy::Operation::Undrain { node: agent.name.clone() }
-            );
-        }
-    }
-    Ok(())
-}
-
-/// Fails if an action would start a container whose port another one has taken.
-async fn check_ports(client: &Client, action: Action, apps: &[App]) -> Result<()> {
-    let stopped =
-        Vec::from_iter(apps.iter().filter(|app| app.instances == 0 && app.has_docker_lifecycle()));
-    if action != Action::Stop && !stopped.is_empty() {
-        let response = client.apps().await?;
-        let all = response.json["apps"].as_array().map_or(&[][..], Vec::as_slice);
-        stopped.iter().try_for_each(|app| bramble_compose::check_start(&app.id, all))?;
+    if action != Action::Stop && apps.iter().any(App::has_docker_lifecycle) {
+        client
+            .send(op::ControlServices::new().dry_run(true), &action.of(target(ids(apps))))
+            .await?;
     }
     Ok(())
 }

@@ -1,15 +1,14 @@
 //! The `pods` command, and pod support for `apps`, `ps`, `deploy`, `scale` and `rm`.
 
 use crate::api::marathon::{ContainerStatus, Pod, PodInstanceStatus, PodStatus};
-use crate::api::{ApiResponse, Client, ClientError};
+use crate::api::{ApiResponse, Client};
 use crate::commands::args::GlobalArgs;
-use crate::commands::wait::{self, POLL_INTERVAL_MS, SETTLE_MS, UNSCHEDULABLE_TIMEOUT_S, WaitArgs};
+use crate::commands::wait::{self, WaitArgs};
 use crate::output::{print, print_json};
 use crate::table::Table;
-use anyhow::{Result, bail};
+use anyhow::Result;
 use http::StatusCode;
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
 
 /// Response header with the ID of the deployment that a request started.
 const DEPLOYMENT_HEADER: &str = "Marathon-Deployment-Id";
@@ -162,7 +161,8 @@ async fn report(
     let id =
         response.headers.get(DEPLOYMENT_HEADER).and_then(|id| id.to_str().ok()).unwrap_or_default();
     if wait.wait {
-        wait_for_deployment(client, id, pod, wait.timeout).await?;
+        let version = response.json["version"].as_str().unwrap_or_default();
+        wait::wait_for_deployment(client, id, version, pod.as_slice(), wait).await?;
     }
     if global.json {
         print_json(&response.json)?;
@@ -172,66 +172,6 @@ async fn report(
         print(&format!("deployment {id}\n"))?;
     }
     Ok(0)
-}
-
-/// Waits for a deployment to finish and briefly watches the containers that it started.
-async fn wait_for_deployment(
-    client: &Client,
-    deployment: &str,
-    pod: Option<&str>,
-    timeout_s: u64,
-) -> Result<()> {
-    let started = Instant::now();
-    let mut unschedulable_since: Option<Instant> = None;
-    let mut finished_since: Option<Instant> = None;
-    loop {
-        let deployments = client.deployments().await?.parse()?;
-        let finished = !deployments.iter().any(|other| other.id == deployment);
-        finished_since = finished_since.or(finished.then(Instant::now));
-        let status = match pod {
-            Some(id) => fetch_status(client, id).await?,
-            None => None,
-        };
-        if let (Some(id), Some(status)) = (pod, &status)
-            && !status.message.is_empty()
-        {
-            bail!("{id}: {}", status.message);
-        }
-        let settling = status.as_ref().is_some_and(is_unchecked);
-        if finished_since.is_some_and(|at| !settling || at.elapsed().as_millis() >= SETTLE_MS) {
-            return Ok(());
-        }
-        let failures = match pod {
-            Some(id) if !finished => wait::scheduling_failures(client, &[id]).await?,
-            _ => Vec::new(),
-        };
-        unschedulable_since = failures.first().and(unschedulable_since.or(Some(Instant::now())));
-        if unschedulable_since.is_some_and(|at| at.elapsed().as_secs() >= UNSCHEDULABLE_TIMEOUT_S) {
-            bail!("{}", failures.join("; "));
-        }
-        if !finished && started.elapsed().as_secs() >= timeout_s {
-            let state = status.as_ref().map_or("", |status| status.status.as_str());
-            let message = format!("still deploying {}", state.to_lowercase());
-            return Err(ClientError::TimedOut { seconds: timeout_s, message }.into());
-        }
-        tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
-    }
-}
-
-/// Fetches the current status of a pod, or `None` if the pod no longer exists.
-async fn fetch_status(client: &Client, id: &str) -> Result<Option<PodStatus>> {
-    match client.pod_status(id).await {
-        Ok(response) => response.parse().map(Some),
-        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Returns whether a pod has instances but no health checks, so that its containers count as
-/// healthy as soon as they run.
-fn is_unchecked(status: &PodStatus) -> bool {
-    !status.spec.containers.iter().any(|container| container.health_check.is_some())
-        && !status.instances.is_empty()
 }
 
 #[cfg(test)]
@@ -266,7 +206,6 @@ mod tests {
             text.lines().nth(1).unwrap_or_default().split_whitespace().take(5).collect();
         assert_eq!(cells, ["/pair", "degraded", "2", "1", "a,b"]);
         assert!(text.contains("container b: it failed"));
-        assert!(!is_unchecked(&status()));
     }
 
     #[test]

@@ -1,7 +1,4 @@
 //! Finds the group that a project is deployed to, and its mode for local paths.
-//!
-//! The first releases set no label and always named the group after the file's directory, so an unlabelled
-//! group is matched to a file by comparing services.
 
 use crate::cluster::{Cluster, DeployedApp};
 use crate::error::{Refusal, TranslateError};
@@ -9,7 +6,6 @@ use crate::ids;
 use crate::load::Project;
 use bramble_core::model::{LABEL_LOCAL_PATHS, LABEL_PROJECT, LABEL_WORKING_DIR, LocalPaths};
 use serde_json::Value;
-use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
@@ -31,6 +27,8 @@ pub struct Naming<'a> {
     /// The canonical path of the project's directory.
     pub directory: &'a str,
     pub directory_name: &'a str,
+    /// Whether the files replace the project of their name even if they may belong to another.
+    pub force: bool,
 }
 
 impl Identity {
@@ -62,30 +60,28 @@ impl Identity {
             .unwrap_or("compose");
         let of_directory = ids::part(directory_name);
         let of_name = project.name().map(ids::part);
-        let file = crate::services(project, &of_directory)?;
-        let is_same_directory =
-            cluster.directories(&of_directory).any(|known| known == naming.directory);
-        let group = match naming.explicit {
-            Some(name) => ids::part(name),
-            None => cluster.group_for(
-                &file,
-                of_name.as_deref(),
-                &of_directory,
-                is_same_directory,
-                |service| project.is_inactive(service),
-            )?,
+        let files = Files { services: crate::services(project, &of_directory)?, project, naming };
+        let group = match (naming.explicit, &of_name) {
+            (Some(name), _) => ids::part(name),
+            (None, Some(name)) => files.group_for(name, &of_directory, cluster)?,
+            (None, None) => of_directory.clone(),
         };
-        // A project without a name is identified by its directory, because names such as `deploy` repeat.
-        if of_name.is_none()
-            && naming.explicit.is_none()
-            && !is_same_directory
-            && let Some(other) =
-                cluster.services(&group).find_map(|app| app.label(LABEL_WORKING_DIR))
-            && cluster.apps_with_data().any(|app| app.starts_with(&format!("/{group}/")))
+        let is_named = naming.explicit.is_some() || of_name.is_some();
+        if naming.explicit.is_none()
+            && let Some(owner) = cluster.owner(&group)
+            && owner != of_name.as_ref().unwrap_or(&group)
+            && owner != group
         {
-            return Err(
-                Refusal::OtherDirectory { group: group.clone(), directory: other.into() }.into()
-            );
+            return Err(Refusal::ForeignGroup { group: group.clone(), owner: owner.into() }.into());
+        }
+        let is_forced = naming.force && is_named;
+        if !is_forced && cluster.has_data(&group) && !files.belong_to(&group, is_named, cluster) {
+            let directory = cluster.directories(&group).next().map(String::from);
+            return Err(match directory {
+                Some(directory) if !is_named => Refusal::OtherDirectory { group, directory },
+                _ => Refusal::OtherServices { group },
+            }
+            .into());
         }
         let mut spellings =
             [project.name(), Some(directory_name), naming.explicit].into_iter().flatten();
@@ -97,6 +93,12 @@ impl Identity {
             label: of_name.filter(|_| group == of_directory).unwrap_or(group.clone()),
             group,
         })
+    }
+
+    /// Returns the identity for files that stand in for the directory in which the project is bound.
+    #[must_use]
+    pub fn without_directory(self, cluster: &Cluster) -> Self {
+        Self::named(&self.group, cluster)
     }
 
     pub fn app_id(&self, service: &str) -> String {
@@ -144,22 +146,10 @@ impl Identity {
         }
     }
 
-    /// Returns the node on which the project's paths are bound.
-    ///
-    /// # Errors
-    /// The command does not run as root on that node.
-    pub fn binding_node<'a>(
-        &self,
-        cluster: &Cluster,
-        own_node: Option<&'a str>,
-    ) -> Result<&'a str, Refusal> {
-        let bound = cluster
-            .services(&self.group)
-            .filter(|app| app.bound_paths().next().is_some())
-            .find_map(DeployedApp::pinned_node);
-        let node = own_node.filter(|own| bound.is_none_or(|bound| bound == *own));
-        let home = cluster.record(&self.group).and_then(|spec| spec.home.as_deref());
-        node.ok_or_else(|| Refusal::BoundElsewhere(bound.or(home).unwrap_or("a node").into()))
+    /// Returns the node on which the project's paths are bound, if they are.
+    pub fn binding_node<'a>(&'a self, cluster: &'a Cluster) -> Option<&'a str> {
+        let bound = cluster.services(&self.group).filter(|app| app.bound_paths().next().is_some());
+        bound.filter_map(DeployedApp::pinned_node).next()
     }
 
     /// Returns the names of the volumes that copy the project's local paths.
@@ -181,65 +171,73 @@ impl Cluster {
         self.services(group).filter_map(|app| app.label(LABEL_WORKING_DIR)).chain(recorded)
     }
 
-    /// Includes removed apps.
-    fn apps_with_data(&self) -> impl Iterator<Item = &str> {
-        let resident =
-            self.deployed().filter(|app| app.has_persistent_volumes()).map(DeployedApp::id);
-        self.volumes().flat_map(|volume| &volume.users).map(String::as_str).chain(resident)
+    /// Returns the project whose label the apps of a group have.
+    fn owner<'a>(&'a self, group: &'a str) -> Option<&'a str> {
+        self.services(group).find_map(|app| app.label(LABEL_PROJECT))
     }
 
-    fn group_for(
-        &self,
-        file: &[Value],
-        project_name: Option<&str>,
-        directory: &str,
-        is_same_directory: bool,
-        is_inactive: impl Fn(&str) -> bool,
-    ) -> Result<String, Refusal> {
-        let desired = images_by_service(file.iter().map(DeployedApp));
-        let mut deployed = images_by_service(self.services(directory));
-        deployed.retain(|service, _| !is_inactive(service));
-        let shared = desired.keys().filter(|service| deployed.contains_key(*service)).count();
-        let owner = |group| self.services(group).find_map(|app| app.label(LABEL_PROJECT));
-        let has_data = |group: &str| {
-            desired
-                .keys()
-                .map(|service| format!("/{group}/{service}"))
-                .any(|id| self.apps_with_data().any(|app| app == id))
-        };
-        let name = project_name.unwrap_or(directory);
-        if let Some(owner) = owner(name).filter(|owner| *owner != name) {
-            return Err(Refusal::ForeignGroup { group: name.into(), owner: owner.into() });
-        }
-        let ambiguous = |other: &str| {
-            Err(Refusal::OtherServices { group: directory.into(), other: other.into() })
-        };
-        if name == directory {
-            let has_common_image =
-                desired.iter().any(|(name, image)| deployed.get(name) == Some(image));
-            let looks_different = shared > 0
-                && (!has_common_image || (shared < desired.len() && shared * 2 <= deployed.len()));
-            return if looks_different && !is_same_directory && has_data(directory) {
-                ambiguous("NAME")
-            } else {
-                Ok(name.into())
-            };
-        }
-        match owner(directory) {
-            _ if owner(name).is_some() => Ok(name.into()),
-            Some(owner) => Ok(if owner == name { directory } else { name }.into()),
-            None if desired == deployed => Ok(directory.into()),
-            None if shared > 0 || (has_data(directory) && !has_data(name)) => ambiguous(name),
-            None => Ok(name.into()),
-        }
+    /// Includes the volumes of removed apps.
+    fn has_data(&self, group: &str) -> bool {
+        let prefix = format!("/{group}/");
+        self.volumes().flat_map(|volume| &volume.users).any(|app| app.starts_with(&prefix))
+            || self.services(group).any(DeployedApp::writes_data)
     }
 }
 
-/// The images are named without their registry and tag.
-fn images_by_service<'a>(
-    apps: impl Iterator<Item = DeployedApp<'a>>,
-) -> BTreeMap<&'a str, &'a str> {
-    apps.map(|app| (app.group_and_name().1, ids::of_image(app.image()))).collect()
+/// The files of a directory.
+struct Files<'a> {
+    project: &'a Project,
+    services: Vec<Value>,
+    naming: Naming<'a>,
+}
+
+impl Files<'_> {
+    /// The one rule: files are a project's if they come from its directory, or if they name it and have most of its
+    /// services. A project without a known directory is named by any directory with its name.
+    fn belong_to(&self, group: &str, is_named: bool, cluster: &Cluster) -> bool {
+        let directories = Vec::from_iter(cluster.directories(group));
+        directories.contains(&self.naming.directory)
+            || ((is_named || directories.is_empty()) && self.have_most_services_of(group, cluster))
+    }
+
+    /// Images are compared without their registry and tag. A project that is down has only the names of its services.
+    fn have_most_services_of(&self, group: &str, cluster: &Cluster) -> bool {
+        let deployed = cluster.services(group).map(|app| (app.group_and_name().1, Some(app)));
+        let mut known = Vec::from_iter(deployed);
+        if known.is_empty() {
+            let recorded = cluster.record(group).into_iter().flat_map(|spec| spec.services.keys());
+            known.extend(recorded.filter_map(|id| Some((id.segments().next_back()?, None))));
+        }
+        known.retain(|(name, _)| !self.project.is_inactive(name));
+        let is_shared = |(name, app): &&(&str, Option<DeployedApp<'_>>)| {
+            self.services.iter().map(DeployedApp).any(|own| {
+                let has_image = |app: DeployedApp<'_>| {
+                    app.label(super::LABEL_IMAGE).is_some()
+                        || ids::of_image(app.image()) == ids::of_image(own.image())
+                };
+                own.group_and_name().1 == *name && app.is_none_or(has_image)
+            })
+        };
+        known.is_empty() || known.iter().filter(is_shared).count() * 2 > known.len()
+    }
+
+    /// The first releases ignored `name`, so their projects keep the group of their directory.
+    fn group_for(&self, name: &str, directory: &str, cluster: &Cluster) -> Result<String, Refusal> {
+        let is_deployed = cluster.services(directory).next().is_some();
+        let stays = match cluster.owner(directory) {
+            _ if name == directory || cluster.owner(name).is_some() => false,
+            Some(owner) => owner == name,
+            None if is_deployed && self.belong_to(directory, true, cluster) => true,
+            None if cluster.has_data(directory)
+                && !cluster.has_data(name)
+                && cluster.record(directory).is_none() =>
+            {
+                return Err(Refusal::OtherServices { group: directory.into() });
+            }
+            None => false,
+        };
+        Ok(if stays { directory } else { name }.into())
+    }
 }
 
 #[cfg(test)]
@@ -264,14 +262,14 @@ mod tests {
             (None, photos, Some("photos"), "web=immich:2 db=postgres:15", Some("docker")),
             (None, photos, Some("papers"), "db=postgres", None),
             (None, photos, Some("papers"), "web=paperless db=postgres", None),
-            (None, photos, Some("papers"), "ocr=tika", Some("papers")),
+            (None, photos, Some("papers"), "ocr=tika", None),
             (None, "", Some("photos"), photos, None),
             (Some("photos"), photos, Some("photos"), "other=image", Some("docker")),
             (Some("photos"), photos, Some("papers"), photos, Some("papers")),
             (Some("photos"), photos, None, photos, None),
-            (Some("docker"), photos, None, "db=postgres", Some("docker")),
-            (Some("docker"), photos, None, "web=other db=postgres cache=redis", Some("docker")),
-            (Some("docker"), photos, None, "web=wordpress db=mysql", None),
+            (Some("docker"), photos, None, "web=immich db=postgres cache=redis", Some("docker")),
+            (Some("docker"), photos, None, "web=other db=postgres", None),
+            (Some("docker"), photos, Some("docker"), "web=wordpress db=mysql", None),
             (Some("docker"), photos, None, "ocr=paperless db=postgres", None),
         ] {
             let volumes =
@@ -281,13 +279,19 @@ mod tests {
                 storage: Storage { volumes, ..<_>::default() },
                 ..<_>::default()
             };
-            let found = cluster.group_for(
-                &apps("docker", None, file),
-                project_name,
-                "docker",
-                false,
-                |_| false,
-            );
+            let services = file.split(' ').filter_map(|service| service.split_once('='));
+            let services =
+                services.map(|(name, image)| format!("  {name}: {{image: '{image}'}}\n"));
+            let name = project_name.map(|name| format!("name: {name}\n")).unwrap_or_default();
+            let text = format!("{name}services:\n{}", String::from_iter(services));
+            let project = Project::load(crate::Sources::of(&[("", &text)])).unwrap();
+            let naming = Naming {
+                explicit: None,
+                directory: "/a/docker",
+                directory_name: "docker",
+                force: false,
+            };
+            let found = Identity::of_files(&project, naming, &cluster).map(|it| it.group);
             assert_eq!(
                 found.ok().as_deref(),
                 group,

@@ -8,9 +8,11 @@ mod images;
 mod membership;
 mod placement;
 mod requests;
+mod runs;
 
 pub use identity::{Identity, Naming};
 pub(crate) use images::LABEL_IMAGE;
+pub use runs::ScheduledService;
 
 use crate::cluster::{Cluster, DeployedApp};
 use crate::error::{Refusal, TranslateError};
@@ -18,11 +20,11 @@ use crate::load::Project;
 use crate::translate::{Input, translate};
 use crate::{Build, Resources, Source, Translation};
 use bramble_core::model::{
-    AppId, LABEL_LOCAL_PATHS, LABEL_PROJECT, LABEL_WORKING_DIR, LocalPaths, ProjectService,
-    ProjectSpec,
+    AppId, LABEL_LOCAL_PATHS, LABEL_PROJECT, LABEL_REPLICATION, LABEL_WORKING_DIR, LocalPaths,
+    ProjectService, ProjectSpec,
 };
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
@@ -54,7 +56,11 @@ pub struct Options {
 pub struct Plan {
     /// Marathon definitions, because `x-bramble` can set any of their fields.
     pub apps: Vec<Value>,
+    /// The services that have a schedule.
+    pub jobs: BTreeMap<AppId, ScheduledService>,
     pub removed: Vec<AppId>,
+    /// The apps whose volumes are replicated.
+    pub protected: BTreeSet<String>,
     /// Whether apps of the group stay as they are.
     pub keeps_others: bool,
     pub resources: Resources,
@@ -65,25 +71,47 @@ pub struct Plan {
     /// Data may be lost, or a port is more open than requested.
     pub warnings: Vec<String>,
     always_pulled: Vec<String>,
-    accepted_writers: BTreeSet<AppId>,
+    /// The other apps that may write to the volumes of `apps`.
+    pub accepted_writers: BTreeSet<AppId>,
 }
 
 /// # Errors
 /// The input is invalid, cannot work on this cluster, or would put data at risk.
 pub fn plan(request: Request<'_>, cluster: &Cluster) -> Result<Plan, TranslateError> {
-    let Translation { apps, mut notes, warnings, always_pulled, builds, resources } =
-        translate(request.input, cluster)?;
+    let Translation {
+        apps,
+        mut notes,
+        warnings,
+        always_pulled,
+        builds,
+        resources,
+        schedules,
+        protected,
+    } = translate(request.input, cluster)?;
     notes.retain(|note| !warnings.contains(note));
-    let mut plan =
-        Plan { apps, resources, builds, notes, warnings, always_pulled, ..Plan::default() };
+    let mut plan = Plan {
+        apps,
+        resources,
+        builds,
+        notes,
+        warnings,
+        always_pulled,
+        protected,
+        ..Plan::default()
+    };
     if let (Input::Compose { project, .. }, Some(identity)) = (request.input, request.identity) {
         plan.describe(project, identity, request.options, cluster);
         plan.check_keys(project, request.options, cluster)?;
         membership::apply(&mut plan, project, identity, request.options, cluster)?;
         plan.check_stored_files(cluster)?;
+        if project.is_protected()? {
+            plan.protected.extend(plan.app_ids());
+        }
     }
     images::apply(&mut plan, request, cluster)?;
     placement::apply(&mut plan, request, cluster)?;
+    plan.replicate_anonymous_volumes();
+    runs::apply(&mut plan, schedules, cluster)?;
     Ok(plan)
 }
 
@@ -98,6 +126,28 @@ impl Plan {
 
     pub fn app_ids(&self) -> Vec<String> {
         self.definitions().map(|app| app.id().into()).collect()
+    }
+
+    /// Returns the named volumes of the services that ask for replication.
+    pub fn protected_volumes(&self) -> BTreeSet<String> {
+        let all =
+            self.definitions().chain(self.jobs.values().map(|job| DeployedApp(&job.definition)));
+        let protected = Vec::from_iter(all.filter(|app| self.protected.contains(app.id())));
+        let names = self.resources.volumes.keys();
+        names.filter(|name| protected.iter().any(|app| app.mounts_volume(name))).cloned().collect()
+    }
+
+    /// An instance gets its anonymous volumes only when it is placed, so its definition must ask for their replicas.
+    fn replicate_anonymous_volumes(&mut self) {
+        for app in &mut self.apps {
+            let own = DeployedApp(app);
+            if self.protected.contains(own.id())
+                && own.has_persistent_volumes()
+                && own.label(LABEL_REPLICATION).is_none()
+            {
+                app["labels"][LABEL_REPLICATION] = "copies=2,failover=auto".into();
+            }
+        }
     }
 
     /// Labels the apps with their project, and drafts its record.

@@ -66,7 +66,7 @@ pub(super) fn apply(
     Ok(())
 }
 
-fn pin_to(app: &mut Value, node: &str) {
+pub(super) fn pin_to(app: &mut Value, node: &str) {
     app["constraints"] = json!([["hostname", "IS", node]]);
 }
 
@@ -249,32 +249,5 @@ impl<'a> Placer<'a> {
                 owner: volume.node.clone().unwrap_or_default(),
             }),
         }
-    }
-}
-
-impl Plan {
-    /// Removes a service from the plan, and returns its definition for a one-off run. That runs on the home
-    /// node, unless it needs another.
-    pub fn take_for_run(&mut self, id: &str, cluster: &Cluster) -> Option<Value> {
-        let index = self.definitions().position(|app| app.id() == id)?;
-        let mut definition = self.apps.remove(index);
-        let app = DeployedApp(&definition);
-        let has_data = cluster.volumes().any(|volume| {
-            volume.node.is_some() && volume.name.iter().any(|name| app.mounts_volume(name))
-        });
-        let is_free = !has_data
-            && !app.has_constraints()
-            && app.label(LABEL_NETWORK_OF).is_none()
-            && app.label(bramble_core::model::LABEL_DEVICES).is_none();
-        let node =
-            self.spec.services.get(&AppId::new(id))?.pin.as_ref().or(self.spec.home.as_ref());
-        if let Some(node) = cluster
-            .nodes
-            .iter()
-            .find(|other| is_free && other.is_available && Some(&other.name) == node)
-        {
-            pin_to(&mut definition, &node.name);
-        }
-        Some(definition)
     }
 }

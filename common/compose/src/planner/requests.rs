@@ -1,48 +1,12 @@
 //! The requests that execute a plan.
 
 use super::{Identity, Plan};
-use crate::cluster::Cluster;
-use crate::error::TranslateError;
-use crate::{PlannedVolume, Source, Translation};
-use bramble_core::model::{LABEL_PROJECT, VOLUME_LABEL_LOCAL_PATH, qualified_name};
-use bramble_protocol::native::{ProjectRequest, VolumeSettings};
+use crate::{PlannedVolume, Translation};
+use bramble_core::model::{LABEL_PROJECT, VOLUME_LABEL_LOCAL_PATH};
+use bramble_protocol::native::VolumeSettings;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 impl Plan {
-    /// Returns the request that commits a project. It lacks the source, and the secrets that are in local files.
-    ///
-    /// # Errors
-    /// A secret is empty or too large.
-    pub fn request(
-        &self,
-        identity: &Identity,
-        cluster: &Cluster,
-    ) -> Result<ProjectRequest, TranslateError> {
-        let mut secrets = BTreeMap::new();
-        for upload in &self.resources.secrets {
-            let value = match &upload.source {
-                Source::Text(text) => Some(upload.value(text.clone().into_bytes())?),
-                Source::Path(_) => None,
-            };
-            secrets.insert(upload.name.clone(), value);
-        }
-        let digests = cluster
-            .images
-            .values()
-            .filter_map(|found| Some((qualified_name(&found.image), found.digest.clone()?)));
-        Ok(ProjectRequest {
-            basis: cluster.projects.bases.get(&identity.group).cloned().unwrap_or_default(),
-            spec: self.spec.clone(),
-            apps: self.apps.clone(),
-            removed: self.removed.clone(),
-            digests: digests.collect(),
-            secrets,
-            accepted_writers: self.accepted_writers.clone(),
-            ..ProjectRequest::default()
-        })
-    }
-
     /// Returns the definition for Marathon's API. A group replaces all of its apps, and an array only those listed.
     pub fn definition(&self) -> Value {
         match self.removed.first().and_then(|id| id.as_str().rsplit_once('/')) {

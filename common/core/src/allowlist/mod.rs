@@ -19,7 +19,9 @@ pub struct MissingGrant {
 }
 
 pub fn review_app(state: &State, permissions: &Permissions, app: &App) -> Vec<MissingGrant> {
-    let mut review = Review { state, permissions, path: app.id.as_str(), missing: Vec::new() };
+    let scope = crate::model::job_scope(app.id.as_str());
+    let path = scope.as_deref().unwrap_or(app.id.as_str());
+    let mut review = Review { state, permissions, path, missing: Vec::new() };
     review.app(app);
     review.missing
 }

@@ -35,8 +35,16 @@ impl AppChange {
         AppChange::Reuse { id: app.id.clone(), version: app.version, instances: app.instances }
     }
 
-    /// Converts an [`AppChange::Update`] to an [`AppChange::Edit`], once all masters know it.
+    /// Converts an [`AppChange::Update`] to an [`AppChange::Edit`], once all masters know it. After a load, an edit
+    /// or a restart takes the new image.
     pub fn keeping_digests(self, state: &State) -> AppChange {
+        let current = state.apps.get(self.app_id()).map(|record| &*record.app);
+        if let Some(current) = current.filter(|app| state.has_untried_load(app)) {
+            return match (self, state.updated_app(current)) {
+                (AppChange::Restart(_), Some(updated)) => AppChange::Update(updated),
+                (change, _) => change,
+            };
+        }
         match self {
             AppChange::Update(app)
                 if state.supports(Gate::KeptDigests) && app.tagged_images().next().is_some() =>

@@ -14,7 +14,9 @@ pub use backup::{BackupChange, Removal, RestoredRecord};
 pub use framework::{ExecutorLaunch, FrameworkChange, FrameworkRejection, TaskLaunch};
 pub use item::ItemChange;
 pub use kv::{KeyCondition, KeyContent, KeyError, KeyErrorKind, KeyOperation, KeyWrite, KvCommand};
-pub use project::{ProjectChange, ProjectCommit, ProjectRejection};
+pub use project::{
+    OperationChange, OperationStart, PlannedJob, ProjectChange, ProjectCommit, ProjectRejection,
+};
 pub use rejection::Rejection;
 pub use volume::{FoundVolume, NewVolume, VolumeChange, VolumeRejection};
 
@@ -149,6 +151,9 @@ pub enum Command {
         /// Set if the group is a Compose project's.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         project: Option<Box<ProjectCommit>>,
+        /// Makes the deployment the first of a project's operation.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        operation: Option<Box<OperationStart>>,
     },
     /// Set whether apps of a top-level group must use its role. Starts no deployment.
     EnforceRole {
@@ -315,6 +320,9 @@ pub enum Command {
         images: BTreeMap<String, BTreeSet<String>>,
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         by_operator: bool,
+        /// The replaced images stay, for the app versions that have them.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        keeps_history: bool,
     },
     /// Records the digests that tags have at their registries, by qualified name.
     RecordTags {
@@ -434,6 +442,10 @@ pub enum Command {
         id: GroupId,
         change: ProjectChange,
     },
+    ChangeOperation {
+        id: DeploymentId,
+        change: OperationChange,
+    },
 }
 
 /// How a command is treated while the leader's disk is full.
@@ -451,19 +463,27 @@ pub enum DiskPriority {
 impl Command {
     /// Returns the definitions that this command adds to the state.
     pub fn definitions(&self) -> Vec<&App> {
-        match self {
-            Command::ChangeApps { changes: apps, .. } | Command::ChangeGroup { apps, .. } => apps
-                .iter()
-                .filter_map(|change| match change {
-                    AppChange::Create(app) | AppChange::Update(app) | AppChange::Edit(app) => {
-                        Some(app)
-                    }
-                    _ => None,
-                })
-                .collect(),
-            Command::PutJob { job, .. } => vec![&job.app],
-            _ => Vec::new(),
-        }
+        let changes = match self {
+            Command::ChangeApps { changes: apps, .. } | Command::ChangeGroup { apps, .. } => {
+                &apps[..]
+            }
+            _ => &[],
+        };
+        let apps = changes.iter().filter_map(|change| match change {
+            AppChange::Create(app) | AppChange::Update(app) | AppChange::Edit(app) => Some(app),
+            _ => None,
+        });
+        apps.chain(self.jobs().map(|job| &*job.app)).collect()
+    }
+
+    /// Returns the jobs that this command creates or replaces.
+    pub fn jobs(&self) -> impl Iterator<Item = &Job> {
+        let (single, of_project) = match self {
+            Command::PutJob { job, .. } => (Some(&**job), &[][..]),
+            Command::ChangeGroup { operation: Some(start), .. } => (None, &start.jobs[..]),
+            _ => (None, &[][..]),
+        };
+        single.into_iter().chain(of_project.iter().map(|planned| &planned.job))
     }
 
     pub fn disk_priority(&self) -> DiskPriority {

@@ -1,6 +1,9 @@
 //! The commands that change a Compose project's record.
 
-use crate::model::{AppId, ProjectSpec, RevisionCause, Sealed};
+use crate::model::{
+    AppId, DeploymentId, DeploymentOutcome, DesiredState, Job, JobName, PendingFiles, ProjectSpec,
+    RevisionCause, Sealed, Time,
+};
 use crate::remedy::{Operation, Remedy};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +30,37 @@ pub struct ProjectCommit {
     /// The services whose containers start from their images, even if nothing else has changed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub recreated: BTreeSet<AppId>,
+    /// [`crate::model::Revision::files`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<BTreeSet<String>>,
+    /// By volume name. `None` cancels an update that has not been applied.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pending_files: BTreeMap<String, Option<PendingFiles>>,
+}
+
+/// The desired state that a change of a project's group records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OperationStart {
+    pub desired: DesiredState,
+    pub services: BTreeSet<AppId>,
+    /// The jobs of the scheduled services that change.
+    pub jobs: Vec<PlannedJob>,
+    pub removed_jobs: Vec<JobName>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedJob {
+    pub job: Job,
+    pub next: Option<Time>,
+    pub left: Option<u32>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OperationChange {
+    /// Stops or removes the next services.
+    Stop { deployment_id: DeploymentId, apps: BTreeSet<AppId> },
+    /// Records the outcome. A `down` deletes its data only now.
+    Conclude(DeploymentOutcome),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -81,6 +81,11 @@ pub enum VolumeChange {
         id: VolumeId,
         epoch: u64,
     },
+    /// Sets [`crate::model::VolumeRecord::grows`].
+    SetGrowth {
+        id: VolumeId,
+        grows: bool,
+    },
     /// Sets [`crate::model::Replica::uncompared`].
     SetUncompared {
         id: VolumeId,

@@ -14,6 +14,7 @@ mod overlap;
 mod plan;
 mod prefetch;
 mod progress;
+mod project_operations;
 mod rebalance;
 mod reconcile;
 mod resize;
@@ -28,6 +29,7 @@ mod stuck;
 mod unreachable;
 mod update_watch;
 mod upgrade;
+mod verdict;
 
 pub use drain::{DrainStatus, RemainingTask, remaining_tasks};
 pub use expired::{expired, next_expiry};
@@ -36,6 +38,7 @@ pub use layers::is_cyclic;
 pub use plan::{plan, plan_with_restarts, stop_dependents_first};
 pub use prefetch::{ImagePull, NeededPrefetch, image_pulls, needs_prefetch, prefetch_agents};
 pub use progress::{Progress, Stage, VersionProgress, progress};
+pub use project_operations::{OperationSteps, advance_operations, awaits_lost_node};
 pub use rebalance::{
     REBALANCE_AFTER_MS, REBALANCE_FOR_MS, REBALANCE_MOVE_TIMEOUT_MS, REBALANCE_MOVES_MAX,
     REBALANCE_PAUSE_MS, cancel_rebalance, next_rebalance, rebalance,
@@ -50,6 +53,7 @@ pub use spare_images::{
 pub use stuck::{LAUNCH_TIMEOUT_MS, next_stuck, stuck};
 pub use unreachable::{next_unreachable_deadline, unreachable_commands};
 pub use update_watch::conclude_updates;
+pub use verdict::{Pending, Shortfall, Until, Verdict, Watch, stranded_tasks};
 
 use crate::command::Command;
 use crate::missing::{addable_current, addable_stable};

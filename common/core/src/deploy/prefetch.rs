@@ -106,7 +106,7 @@ pub(super) fn moves(
 pub fn image_pulls(state: &State, app: &App) -> Vec<ImagePull> {
     let pull = |reference: &str, force_pull: bool, secret: &Option<String>| ImagePull {
         reference: state.reference_to_run(app, reference),
-        digests: state.image_digests(reference),
+        digests: state.loaded_digests(app, reference),
         force_pull,
         login_secret: secret.as_ref().map(|name| app.secret(name, SecretUse::PullConfig).source),
     };

@@ -38,7 +38,9 @@ impl Holdings {
 
     pub fn of(&self, image: &ImagePull) -> Holding {
         let name = qualified_name(&image.reference);
-        let loaded = image.digests.iter().map(|digest| format!("{name}@{digest}"));
+        // A replaced image is known by its repository and digest.
+        let base = name.split('@').next().unwrap_or_default();
+        let loaded = image.digests.iter().map(|digest| format!("{base}@{digest}"));
         let mut all = Holding::default();
         for holding in loaded
             .chain((!image.is_loaded()).then(|| name.clone()))

@@ -18,6 +18,9 @@ pub struct ImageName {
     /// Whether a user who is not an administrator has loaded it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_operator: bool,
+    /// Oldest first, ending with the current image. Without a history, every task starts with the current image.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<super::LoadedImage>,
 }
 
 /// How long an updated image may take to become healthy before it is rolled back, in milliseconds.
@@ -190,11 +193,13 @@ impl App {
 }
 
 impl State {
-    /// Returns the digest that a tag had when it was last pulled, unless a loaded image has its name.
+    /// Returns the digest that a tag had when it was last pulled or loaded.
     pub fn pulled_digest(&self, reference: &str) -> Option<&str> {
         let name = qualified_name(reference);
-        let tag = self.pulled_tags.get(&name).filter(|_| !self.image_names.contains_key(&name))?;
-        tag.digests.first().map(String::as_str)
+        if let Some(loaded) = self.image_names.get(&name) {
+            return loaded.history.last().map(|image| image.id.as_str());
+        }
+        self.pulled_tags.get(&name)?.digests.first().map(String::as_str)
     }
 
     /// Returns the digest that a tag had when it was last checked or pulled.
@@ -215,20 +220,32 @@ impl State {
     /// Returns the digest with which the tasks of a definition run one of its images, if it has one.
     pub fn recorded_digest<'a>(&'a self, app: &'a App, reference: &str) -> Option<&'a str> {
         let name = qualified_name(reference);
-        if self.image_names.contains_key(&name) || app.tagged_images().all(|image| image != name) {
+        if app.tagged_images().all(|image| image != name) {
             return None;
         }
         let Some(record) = self.record(&app.id) else {
             // A one-off run of a service has the service's image.
             return self.pulled_digest(reference).filter(|_| app.policy().has_docker_lifecycle());
         };
-        app.image_digests.get(&name).or(record.first_pulls.get(&name)).map(String::as_str)
+        let recorded =
+            app.image_digests.get(&name).or(record.first_pulls.get(&name)).map(String::as_str);
+        match self.image_names.get(&name) {
+            Some(loaded) => loaded.digest_for(app, recorded),
+            None => recorded,
+        }
     }
 
     /// Returns the reference by which an agent gets one of a definition's images.
     pub fn reference_to_run(&self, app: &App, reference: &str) -> String {
-        let digest = self.recorded_digest(app, reference);
-        digest.map_or_else(|| reference.into(), |digest| pinned_reference(reference, digest))
+        let loaded = self.image_names.get(&qualified_name(reference));
+        let current = loaded.and_then(|loaded| loaded.history.last());
+        match self.recorded_digest(app, reference) {
+            // Nodes know the current loaded image by its name.
+            Some(digest) if current.is_none_or(|image| image.id != digest) => {
+                pinned_reference(reference, digest)
+            }
+            _ => reference.into(),
+        }
     }
 
     /// Returns the fully qualified images that running apps and jobs need, each with one app that

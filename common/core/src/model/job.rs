@@ -24,7 +24,17 @@ pub const ONE_OFF_JOBS_RETAINED_MAX: u32 = 100;
 /// Maximum length of a run's stored exit message.
 const MESSAGE_CHARS_MAX: usize = 300;
 
-/// A job name: letters, digits, `_`, `-` and `.`. Legacy names may also contain spaces and `#`.
+/// Stands for the slash of a project's job in its path.
+pub(super) const ESCAPED_SLASH: &str = "+g";
+
+/// Returns the path whose permissions apply to the job at `path`, if the job belongs to a project.
+pub fn job_scope(path: &str) -> Option<String> {
+    let (project, name) = path.strip_prefix(JOBS_PATH)?.split_once(ESCAPED_SLASH)?;
+    Some(format!("/{project}/{name}"))
+}
+
+/// A job name: letters, digits, `_`, `-` and `.`. Legacy names may also contain spaces and `#`. The job of a
+/// project is named `PROJECT/SERVICE`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct JobName(pub String);
@@ -38,6 +48,15 @@ impl JobName {
         &self.0
     }
 
+    pub fn of_service(id: &AppId) -> Self {
+        Self::new(id.as_str().trim_start_matches('/'))
+    }
+
+    /// Returns the ID that the service of a project's job would have as an app.
+    pub fn service(&self) -> Option<AppId> {
+        self.0.contains('/').then(|| AppId::new(format!("/{self}")))
+    }
+
     /// Returns the app path under which the job's runs appear, for task ids and user permissions.
     pub fn path(&self) -> AppId {
         let mut path = String::from(JOBS_PATH);
@@ -47,6 +66,7 @@ impl JobName {
                 // names.
                 ' ' => path.push_str("+s"),
                 '#' => path.push_str("+n"),
+                '/' => path.push_str(ESCAPED_SLASH),
                 c => path.push(c),
             }
         }
@@ -336,6 +356,13 @@ impl Outcome {
 }
 
 impl State {
+    /// Returns the jobs of a project's services that have a schedule.
+    pub fn scheduled_services(&self, project: &super::GroupId) -> impl Iterator<Item = &JobRecord> {
+        let prefix = project.prefix()[1..].to_string();
+        let own = self.jobs.range(JobName::new(&prefix)..);
+        let own = own.take_while(move |(name, _)| name.as_str().starts_with(&prefix));
+        own.map(|(_, record)| &**record).filter(|record| record.job.trigger != Trigger::Single)
+    }
     /// Returns a job's active runs, sorted by id.
     pub fn runs_of(&self, name: &JobName) -> Vec<&super::Instance> {
         let path = name.path();

@@ -16,6 +16,7 @@ mod item_state;
 mod job;
 mod kv;
 mod levels;
+mod loaded_image;
 mod masking;
 mod middleware;
 mod networks;
@@ -23,6 +24,7 @@ mod nodes;
 mod path_use;
 mod policy;
 mod project;
+mod project_operation;
 mod query;
 mod registry;
 mod resize;
@@ -53,6 +55,7 @@ pub use item_restore::*;
 pub use item_state::*;
 pub use job::*;
 pub use kv::*;
+pub use loaded_image::{LoadedImage, REPLACED_IMAGES_MAX};
 pub use masking::*;
 pub use middleware::*;
 pub use networks::attachment::*;
@@ -73,6 +76,10 @@ pub use nodes::vitals::*;
 pub use path_use::*;
 pub use policy::*;
 pub use project::*;
+pub use project_operation::{
+    Cleanup, DeploymentFailure, DeploymentOutcome, DesiredState, FINISHED_OPERATIONS_MAX,
+    ProjectOperation,
+};
 pub use query::*;
 pub use registry::*;
 pub use resize::*;

@@ -89,6 +89,9 @@ pub struct Revision {
     /// Whether a service had failed, and never worked, when it was replaced.
     pub has_failed: bool,
     pub images: BTreeMap<AppId, PinnedImage>,
+    /// The images with its sent files. `None` if a release up to 0.4.0 has stored it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<BTreeSet<String>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -219,6 +222,64 @@ impl State {
     pub fn held_digest(&self, app: &AppId, image: &str, tagged: &str) -> Option<&str> {
         let hold = self.project_of(app)?.holds.get(app)?;
         (hold.image.name == image && hold.rejected == tagged).then_some(&*hold.image.digest)
+    }
+
+    /// Returns who has caused a revision. Only the records of the services name the user of an image update.
+    pub fn user_of<'a>(
+        &'a self,
+        project: &'a GroupId,
+        revision: &'a Revision,
+    ) -> Option<&'a String> {
+        let mut notes = self.apps_below(project).flat_map(|(_, record)| &record.notes);
+        revision.user.as_ref().or_else(|| notes.find(|note| note.at == revision.at)?.user.as_ref())
+    }
+
+    /// Returns the digest that a service had in a revision. An earlier release recorded none for a loaded image.
+    pub fn digest_in<'a>(
+        &'a self,
+        revision: &'a Revision,
+        id: &AppId,
+        image: &str,
+    ) -> Option<&'a str> {
+        let pinned = revision
+            .images
+            .get(id)
+            .filter(|pinned| pinned.name == image)
+            .map(|pinned| &*pinned.digest);
+        pinned.or_else(|| Some(&self.image_names.get(image)?.at(revision.at)?.id))
+    }
+
+    /// Returns the private images of a project that no app, job, volume or revision needs.
+    pub fn unused_images_of(&self, project: &GroupId, keeps_revisions: bool) -> Vec<&String> {
+        let record = self.projects.get(project).filter(|_| keeps_revisions);
+        let revisions = record.map_or(&[][..], |record| &record.revisions);
+        let records = self.apps.values().chain(self.terminating.values());
+        let apps =
+            records.flat_map(|record| record.rollback_target().into_iter().chain([&*record.app]));
+        let running = self.instances.values().filter_map(|instance| self.app_of(instance));
+        let mut used = BTreeSet::from_iter(apps.chain(running).flat_map(App::images));
+        let of_revisions = revisions.iter().flat_map(|revision| revision.files.iter().flatten());
+        let of_volumes = self.images_of_volumes();
+        used.extend(self.image_users().into_keys().chain(of_revisions.chain(of_volumes).cloned()));
+        let unlisted_until = revisions.iter().filter(|it| it.files.is_none()).map(|it| it.at).max();
+        let unused = self.image_names.iter().filter(|(name, image)| {
+            project_of_image(name) == project.as_str().get(1..)
+                && !used.contains(*name)
+                && Some(image.since) > unlisted_until
+        });
+        unused.map(|(name, _)| name).collect()
+    }
+
+    /// Returns the images that rollbacks and pending updates of files need.
+    pub fn images_of_revisions(&self) -> impl Iterator<Item = &String> {
+        let revisions = self.projects.values().flat_map(|record| &record.revisions);
+        revisions
+            .flat_map(|revision| revision.files.iter().flatten())
+            .chain(self.images_of_volumes())
+    }
+
+    fn images_of_volumes(&self) -> impl Iterator<Item = &String> {
+        self.volumes.values().flat_map(super::VolumeRecord::awaited_images)
     }
 
     /// Returns the sent files and built images of the projects that are down. Their next `up` needs them.

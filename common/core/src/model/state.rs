@@ -152,6 +152,9 @@ pub struct State {
     /// Compose projects, by their group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub projects: BTreeMap<GroupId, Arc<super::ProjectRecord>>,
+    /// The unfinished operations of projects, and the latest finished ones.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub project_operations: BTreeMap<DeploymentId, super::ProjectOperation>,
     /// The number of tasks that have ended in each state.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ended_tasks: BTreeMap<super::MesosState, u64>,

@@ -95,6 +95,8 @@ pub fn is_user_name(name: &str) -> bool {
 
 /// Returns the role that these permissions grant at the path of an app, group or secret.
 pub fn role_at(permissions: &Permissions, path: &str) -> Option<Role> {
+    let of_group = super::job_scope(path);
+    let path = of_group.as_deref().unwrap_or(path);
     let contains_path = |group: &str| {
         let rest = path.trim_start_matches('/').strip_prefix(group.trim_matches('/'));
         group == "/" || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -163,6 +165,7 @@ impl State {
         filtered.groups.retain(|id, _| is_group_visible(id));
         filtered.group_history.clear();
         filtered.projects.retain(|id, _| is_visible(id.as_str()));
+        filtered.project_operations.retain(|_, it| it.services.iter().all(is_app_visible));
         filtered.secrets.retain(|name, _| is_visible(name));
         filtered.legacy_retained.retain(|_, retained| is_app_visible(&retained.app_id));
         filtered.jobs.retain(|name, _| is_app_visible(&name.path()));

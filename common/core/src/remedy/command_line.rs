@@ -67,8 +67,10 @@ impl Operation {
                 new("volume update").arg(volume).options(options)
             }
             Self::ProtectVolume { volume } => {
-                new("volume update").arg(volume).words("--size SIZE --copies 2 --failover auto")
+                new("volume update").arg(volume).words("--copies 2 --failover auto")
             }
+            Self::ProtectProject => new("compose protect"),
+            Self::Protect { name } => new("app protect").arg(name.trim_start_matches('/')),
             Self::MoveVolume { volume, node } => new("volume move").or(volume, "NAME").args(node),
             Self::FailOver { volume, node, force } => {
                 new("volume failover").arg(volume).option("--node", node).flag("--force", *force)
@@ -216,7 +218,7 @@ impl Line {
     }
 }
 
-fn quoted(word: &str) -> Cow<'_, str> {
+pub fn quoted(word: &str) -> Cow<'_, str> {
     // The only error is about NUL.
     shlex::Quoter::new().allow_nul(true).quote(word).unwrap_or_default()
 }

@@ -4,6 +4,7 @@ mod command_line;
 mod host;
 mod operation;
 
+pub use command_line::quoted;
 pub use operation::Operation;
 
 use schemars::JsonSchema;

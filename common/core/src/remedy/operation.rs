@@ -114,7 +114,13 @@ pub enum Operation {
         #[schemars(with = "VolumeOptions")]
         options: BTreeMap<String, String>,
     },
-    /// Gives a volume a replica and automatic failover. The user chooses its size.
+    /// Like [`Self::Protect`], for the project in the current directory, whose bound paths it copies.
+    ProtectProject,
+    /// Replicates all volumes of an app or a project, with automatic failover.
+    Protect {
+        name: String,
+    },
+    /// Gives a volume a replica and automatic failover.
     ProtectVolume {
         volume: String,
     },

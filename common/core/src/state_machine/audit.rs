@@ -23,6 +23,12 @@ pub(super) fn record_request(
     }
     let mut entries: BTreeMap<AppId, AuditEntry> = BTreeMap::new();
     match command {
+        Command::ChangeGroup { operation: Some(start), .. } if !start.desired.is_up() => {
+            for id in &start.services {
+                let tasks = state.apps.get(id).map_or(0, |record| record.app.instances);
+                entries.insert(id.clone(), AuditEntry::Stopped { tasks });
+            }
+        }
         Command::ChangeApps { .. } | Command::ChangeGroup { .. } | Command::RollBack { .. } => {
             let entry = match command {
                 Command::RollBack { .. } => AuditEntry::RolledBack,

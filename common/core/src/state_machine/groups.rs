@@ -2,7 +2,8 @@
 
 use super::apps::{self, ChangeRequest};
 use super::draft::{Draft, current};
-use crate::command::{GroupChange, Rejection};
+use super::project_operations;
+use crate::command::{GroupChange, OperationStart, Rejection};
 use crate::event::Event;
 use crate::model::{
     App, AppId, GROUP_HISTORY_APPS_MAX, GROUP_HISTORY_BYTES_MAX, GROUP_VERSIONS_MAX, Group,
@@ -19,8 +20,18 @@ pub(super) fn change(
     state: &mut State,
     group: &GroupId,
     request: &ChangeRequest<'_>,
+    operation: Option<&OperationStart>,
 ) -> Result<Vec<Event>, Rejection> {
+    operation.map_or(Ok(()), |start| project_operations::check(state, start))?;
     let (version, mut events) = apps::deploy_change(state, request)?;
+    if let Some(start) = operation {
+        events.extend(project_operations::begin(
+            state,
+            (request.deployment_id, version),
+            group,
+            start,
+        ));
+    }
     events.insert(0, Event::GroupChanged { group_id: group.clone(), version });
     Ok(events)
 }

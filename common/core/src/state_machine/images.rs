@@ -1,8 +1,11 @@
-//! Image names and digests. A name resolves to the image that was last loaded under it. Otherwise, each
-//! app version keeps the digest that the tag had when the version was created or first ran.
+//! Image names and digests. Each app version keeps the digest that its tag had, by a pull or a load, when the
+//! version was created or first ran.
 
 use crate::event::Event;
-use crate::model::{App, AppId, AppRecord, IMAGE_NAMES_MAX, ImageName, ImageUpdates, State, Time};
+use crate::model::{
+    App, AppId, AppRecord, IMAGE_NAMES_MAX, ImageName, ImageUpdates, LoadedImage,
+    REPLACED_IMAGES_MAX, State, Time,
+};
 use crate::replay;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,22 +14,76 @@ pub(super) fn name(
     state: &mut State,
     images: &BTreeMap<String, BTreeSet<String>>,
     by_operator: bool,
+    keeps_history: bool,
 ) -> Vec<Event> {
     for (name, digests) in images {
         state.pulled_tags.remove(name);
         state.checked_tags.remove(name);
+        let history = match keeps_history {
+            true => extended_history(state, name, digests, by_operator),
+            false => Vec::new(),
+        };
         let same = state.image_names.remove(name).filter(|image| image.digests == *digests);
         let by_operator = by_operator && same.as_ref().is_none_or(|image| image.by_operator);
         let unchanged = same.filter(|_| state.follows(replay::DOCKER_LIFECYCLE));
         let since = unchanged.map_or(state.now, |image| image.since);
         if !digests.is_empty() {
-            state
-                .image_names
-                .insert(name.clone(), ImageName { digests: digests.clone(), since, by_operator });
+            state.image_names.insert(
+                name.clone(),
+                ImageName { digests: digests.clone(), since, by_operator, history },
+            );
         }
     }
     evict(&mut state.image_names);
     Vec::new()
+}
+
+/// Returns the history of a name that gets `digests`. It has the images that apps run, and a few for rollbacks.
+fn extended_history(
+    state: &State,
+    name: &String,
+    digests: &BTreeSet<String>,
+    by_operator: bool,
+) -> Vec<LoadedImage> {
+    let image = |digests: &BTreeSet<String>, since, by_operator| {
+        Some(LoadedImage {
+            id: digests.first()?.clone(),
+            digests: digests.clone(),
+            since,
+            by_operator,
+        })
+    };
+    let Some(previous) = state.image_names.get(name) else {
+        return Vec::from_iter(image(digests, state.now, by_operator));
+    };
+    let mut history = previous.history.clone();
+    if history.is_empty() {
+        history.extend(image(&previous.digests, Time(0), previous.by_operator));
+    }
+    if previous.digests == *digests {
+        history.last_mut().into_iter().for_each(|current| current.by_operator &= by_operator);
+        return history;
+    }
+    let first = history.first().map(|image| image.id.clone());
+    let digest_of = |app: &App| {
+        let has_name = app.tagged_images().any(|own| own == *name);
+        let recorded = state.recorded_digest(app, name).map(String::from);
+        has_name.then(|| recorded.or(first.clone()))?
+    };
+    let running = state.instances.values().filter_map(|instance| state.app_of(instance));
+    let current = state.apps.values().map(|record| &*record.app).chain(running);
+    let in_use = BTreeSet::from_iter(current.filter_map(digest_of));
+    let versions = state.apps.values().flat_map(|record| &record.versions);
+    let mut wanted = BTreeSet::from_iter(versions.filter_map(|app| digest_of(app)));
+    let revisions = state.projects.values().flat_map(|record| &record.revisions);
+    wanted.extend(revisions.flat_map(|it| it.images.values()).map(|image| image.digest.clone()));
+    let spare = history.iter().rev().map(|image| &image.id);
+    let spare = spare.filter(|id| wanted.contains(*id) && !in_use.contains(*id));
+    let spare = BTreeSet::from_iter(spare.take(REPLACED_IMAGES_MAX).cloned());
+    history
+        .retain(|it| it.digests != *digests && (in_use.contains(&it.id) || spare.contains(&it.id)));
+    history.extend(image(digests, state.now, by_operator));
+    history
 }
 
 pub(super) fn record_tags(state: &mut State, digests: &BTreeMap<String, String>) -> Vec<Event> {
@@ -46,7 +103,12 @@ fn insert_tags(
     since: Time,
 ) {
     for (name, digest) in digests {
-        let image = ImageName { digests: [digest.clone()].into(), since, by_operator: false };
+        let image = ImageName {
+            digests: [digest.clone()].into(),
+            since,
+            by_operator: false,
+            history: Vec::new(),
+        };
         tags.insert(name.clone(), image);
     }
     evict(tags);

@@ -28,6 +28,7 @@ mod membership;
 mod migrate;
 mod networks;
 mod old_levels;
+mod project_operations;
 mod projects;
 mod removal;
 mod resize;
@@ -100,7 +101,8 @@ fn deployed_definitions(state: &State, command: &Command) -> Vec<Arc<App>> {
     let current = |change: &AppChange| Some(state.apps.get(change.app_id())?.app.clone());
     match command {
         Command::ChangeApps { changes: apps, .. } | Command::ChangeGroup { apps, .. } => {
-            apps.iter().filter_map(current).collect()
+            let jobs = command.jobs().map(|job| job.app.clone());
+            apps.iter().filter_map(current).chain(jobs).collect()
         }
         Command::PutJob { job, .. } => vec![job.app.clone()],
         Command::RunJob { app: Some(app), .. } => vec![Arc::new(App::clone(app))],
@@ -159,14 +161,23 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::Scale { deployment_id, app_id, version, instances, reason } => {
             scaling::scale(state, deployment_id, app_id, *version, (*instances, reason))
         }
-        Command::ChangeGroup { deployment_id, group, groups, apps, force, replaces, project } => {
+        Command::ChangeGroup {
+            deployment_id,
+            group,
+            groups,
+            apps,
+            force,
+            replaces,
+            project,
+            operation,
+        } => {
             let (force, replaces) = (*force, replaces.as_ref());
             let unlocks = Unlocks { replaces, unchanged: false };
             let rollback_of = None;
             let project = project.as_deref().map(|commit| (group, commit));
             let request =
                 ChangeRequest { deployment_id, groups, apps, force, unlocks, rollback_of, project };
-            groups::change(state, group, &request)
+            groups::change(state, group, &request, operation.as_deref())
         }
         Command::EnforceRole { group, enforce } => groups::enforce_role(state, group, *enforce),
         Command::AdvanceDeployment { id, from_step } => deployments::advance(state, id, *from_step),
@@ -214,8 +225,8 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
             migrate(state, *level);
             Ok(Vec::new())
         }
-        Command::NameImages { images, by_operator } => {
-            Ok(images::name(state, images, *by_operator))
+        Command::NameImages { images, by_operator, keeps_history } => {
+            Ok(images::name(state, images, *by_operator, *keeps_history))
         }
         Command::RecordUpdates { app_id, updates } => {
             Ok(images::record_updates(state, app_id, updates))
@@ -242,6 +253,7 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
             projects::change(state, id, change)?;
             Ok(Vec::new())
         }
+        Command::ChangeOperation { id, change } => project_operations::change(state, id, change),
         Command::ChangeBackups(change) => backups::change(state, change),
         Command::ChangeFramework { id, change } => Ok(frameworks::change(state, id, change)?),
         Command::PutRole { name, settings } => {

@@ -81,7 +81,10 @@ pub(super) fn follow(state: &mut State, command: &Command, definitions: &[Arc<Ap
         Command::ChangeApps { changes, .. } => {
             changes.iter().any(|change| matches!(change, AppChange::Remove(_)))
         }
-        Command::ChangeGroup { .. } | Command::RemoveJob { .. } | Command::RollBack { .. } => true,
+        Command::ChangeOperation { .. }
+        | Command::ChangeGroup { .. }
+        | Command::RemoveJob { .. }
+        | Command::RollBack { .. } => true,
         // The last task of an earlier version has stopped by the end of its deployment.
         Command::AdvanceDeployment { id, .. } => !state.deployments.contains_key(id),
         _ => false,

@@ -5,8 +5,9 @@ use super::layers;
 use super::secrets;
 use crate::command::{ProjectChange, ProjectCommit, ProjectRejection, Rejection};
 use crate::model::{
-    App, AppId, CONTENTS_BYTES_MAX, GroupId, ImageHold, PinnedImage, ProjectRecord, REVISIONS_MAX,
-    Revision, RevisionCause, State, UNUSED_PROJECTS_MAX, contents_secret, is_contents_secret,
+    App, AppId, CONTENTS_BYTES_MAX, GroupId, ImageHold, PendingFiles, PinnedImage, ProjectRecord,
+    REVISIONS_MAX, Revision, RevisionCause, State, UNUSED_PROJECTS_MAX, contents_secret,
+    is_contents_secret,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -126,6 +127,7 @@ pub(super) fn follow(
                 is_undone: false,
                 has_failed: false,
                 images: images_of(state, id),
+                files: current.files.clone(),
                 ..*current
             };
             add_revision(state, id, revision);
@@ -179,6 +181,12 @@ fn record(state: &mut State, id: &GroupId, commit: &ProjectCommit) {
         secrets::insert(state, name, value);
     }
     let at = state.now;
+    for (name, files) in &commit.pending_files {
+        let files = files.clone().map(|files| PendingFiles { since: at, ..files });
+        if let Some(id) = state.volume_named(name).map(|(id, _)| id.clone()) {
+            state.volumes.update(&id, |volume| volume.pending_files = files);
+        }
+    }
     let images = images_of(state, id);
     let read =
         state.services_of(id).flat_map(App::bound_paths).map(|path| (path.to_string(), false));
@@ -207,10 +215,12 @@ fn record(state: &mut State, id: &GroupId, commit: &ProjectCommit) {
         is_undone: false,
         has_failed: false,
         images,
+        files: commit.files.clone(),
     };
     match record.revisions.last_mut() {
         Some(current) if commit.repeats.is_some() && current.is_equivalent_to(&revision) => {
-            current.is_edited = commit.is_edited
+            current.is_edited = commit.is_edited;
+            current.files = revision.files.or(current.files.take());
         }
         _ => add_revision(state, id, revision),
     }
@@ -264,7 +274,8 @@ fn evict_unused(state: &mut State) {
     let unused = state
         .projects
         .iter()
-        .filter(|(id, _)| state.services_of(id).next().is_none() && !scopes.contains(id.as_str()));
+        .filter(|(id, _)| state.services_of(id).next().is_none() && !scopes.contains(id.as_str()))
+        .filter(|(id, _)| state.scheduled_services(id).next().is_none());
     let by_age: BTreeSet<_> = unused
         .map(|(id, record)| (record.revisions.last().map(|revision| revision.at), id.clone()))
         .collect();
@@ -282,7 +293,17 @@ fn remove_secrets(state: &mut State, id: &GroupId) {
     }
 }
 
+/// Releases the secrets and the sent files of a project that is down.
+pub(super) fn remove_copies(state: &mut State, id: &GroupId) {
+    if state.projects.contains_key(id) {
+        remove_secrets(state, id);
+        let revisions = &mut record_mut(state, id).revisions;
+        revisions.iter_mut().for_each(|revision| revision.files = Some(BTreeSet::new()));
+    }
+}
+
 fn remove(state: &mut State, id: &GroupId) {
+    state.project_operations.retain(|_, it| it.project != *id || it.outcome.is_none());
     state.backup_items.retain(|_, record| record.project.as_ref() != Some(id));
     remove_secrets(state, id);
     for revision in &state.projects.remove(id).unwrap_or_default().revisions {
@@ -301,7 +322,8 @@ pub(super) fn change(
     }
     match change {
         ProjectChange::Remove | ProjectChange::Move { unpin: true, .. }
-            if state.services_of(id).next().is_some() =>
+            if state.services_of(id).next().is_some()
+                || state.scheduled_services(id).next().is_some() =>
         {
             return Err(ProjectRejection::HasServices(name.into()));
         }

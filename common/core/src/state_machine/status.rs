@@ -41,6 +41,9 @@ pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
         let exited = if new_state.is_terminal() { instance.task.take() } else { None };
         let failed_checks = newly_failing_checks(state, &changed, &was_failing);
         let id = changed.id.clone();
+        if let Some(task) = changed.task.as_ref().filter(|task| task.started_at.is_some()) {
+            super::volumes::record_files_applied(state, task);
+        }
         images::record_first_pulls(
             state,
             (&changed.app_id, changed.version),

@@ -55,6 +55,9 @@ pub(super) fn change(state: &mut State, change: &VolumeChange) -> Outcome {
             state.volumes.update(id, |volume| volume.state.apply(ItemEvent::Lose));
             return Ok(volume_owners::evict(state, id, "its volume is being restored"));
         }
+        VolumeChange::SetGrowth { id, grows } => {
+            state.volumes.update(id, |volume| volume.grows = *grows);
+        }
         VolumeChange::SetUncompared { id, agent_id, snapshot } => {
             state.volumes.update(id, |volume| {
                 volume
@@ -315,5 +318,15 @@ pub(super) fn attach(
         let ids = reservation.into_iter().flat_map(Reservation::volume_ids);
         let volumes = ids.chain(task.volumes.values()).filter_map(|id| state.volumes.get(id));
         task.fenced_after_ms = volumes.filter_map(VolumeRecord::failover_after_ms).min();
+    }
+}
+
+/// Forgets the pending files of the volumes of a task that has started, because its agent has applied them.
+pub(super) fn record_files_applied(state: &mut State, task: &Task) {
+    for id in task.volumes.values() {
+        let pending = state.volumes.get(id).and_then(|volume| volume.pending_files.as_ref());
+        if pending.is_some_and(|files| files.since < task.staged_at) {
+            state.volumes.update(id, |volume| volume.pending_files = None);
+        }
     }
 }

@@ -44,6 +44,7 @@ fn change(
         force,
         replaces,
         project: None,
+        operation: None,
     })
 }
 
@@ -164,6 +165,7 @@ fn a_rolled_back_deployment_ends_and_locks_nothing() {
     let other = cluster.create(app("/x", 1));
     let rollback = |groups: Vec<GroupChange>, apps: Vec<AppChange>, n: u8| Command::ChangeGroup {
         project: None,
+        operation: None,
         deployment_id: DeploymentId::new(format!("back{n}")),
         group: GroupId::root(),
         groups,

@@ -176,7 +176,12 @@ fn an_unused_loaded_image_is_copied_only_when_its_node_leaves() {
         ("docker.io/library/mine:1", ["sha256:1".to_string()], AgentId::new("a"));
     cluster.state.image_names.insert(
         name.into(),
-        ImageName { digests: digests.clone().into(), since: Time(0), by_operator: false },
+        ImageName {
+            digests: digests.clone().into(),
+            since: Time(0),
+            by_operator: false,
+            history: Vec::new(),
+        },
     );
     holdings.add(&holder, name, &digests, 1);
     holdings.add(&AgentId::new("b"), "docker.io/library/mine:2", &digests, 1);

@@ -1,5 +1,6 @@
 //! Progress of deployments and rollouts.
 
+use bramble_core::remedy::Operation;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -58,4 +59,30 @@ pub struct InstanceSetView {
     pub ready: u32,
     /// Whether these instances may receive the app's traffic.
     pub live: bool,
+}
+
+impl DeploymentView {
+    /// Returns a line with the available commands for each app that awaits promotion.
+    pub fn promotion_prompts(&self) -> Vec<String> {
+        let line = |app: &RolloutView| {
+            let strategy = match app.phase.as_str() {
+                "canary-waiting" if self.waiting => "canary",
+                "green-waiting" if self.waiting => "blue/green deployment",
+                _ => return None,
+            };
+            let (new, old) = (&app.new, &app.old);
+            Some(format!(
+                "{}: {strategy} awaiting promotion, {}/{} new and {}/{} old instances ready. Run \
+                 `{}` to continue or `{}` to roll back",
+                app.app,
+                new.ready,
+                new.wanted,
+                old.ready,
+                old.instances,
+                Operation::Promote { app: app.app.trim_matches('/').into() },
+                Operation::Withdraw { app: app.app.trim_matches('/').into() },
+            ))
+        };
+        self.apps.iter().filter_map(line).collect()
+    }
 }

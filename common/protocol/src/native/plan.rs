@@ -43,6 +43,9 @@ pub struct PlannedChange {
     /// The nodes on which a project's service is expected to run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
+    /// Whether the service has a schedule.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_job: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -57,4 +60,23 @@ pub enum PlannedAction {
     Scale,
     Remove,
     Unchanged,
+}
+
+impl PlannedChange {
+    /// Describes the change to a service that has a schedule.
+    pub fn of_job(id: String, action: PlannedAction) -> Self {
+        Self {
+            id,
+            action,
+            instances_before: 0,
+            instances: 0,
+            fields: Vec::new(),
+            volumes: Vec::new(),
+            reuses_data: false,
+            named_volumes: Vec::new(),
+            digest: None,
+            nodes: Vec::new(),
+            is_job: true,
+        }
+    }
 }

@@ -4,7 +4,7 @@ use super::PlannedChange;
 use bramble_core::model::{AppId, ProjectSpec, RevisionCause};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum size of the files and variables of a stored source.
@@ -33,6 +33,9 @@ pub struct ProjectView {
     pub spec: ProjectSpec,
     /// Oldest first.
     pub revisions: Vec<RevisionView>,
+    /// Why the last deployment has failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -64,13 +67,12 @@ pub struct ProjectSource {
 }
 
 impl ProjectSource {
+    pub fn bytes(&self) -> usize {
+        self.files.iter().chain(&self.variables).map(|(name, text)| name.len() + text.len()).sum()
+    }
+
     pub fn is_too_large(&self) -> bool {
-        self.files
-            .iter()
-            .chain(&self.variables)
-            .map(|(name, text)| name.len() + text.len())
-            .sum::<usize>()
-            > SOURCE_BYTES_MAX
+        self.bytes() > SOURCE_BYTES_MAX
     }
 
     pub fn has_text_of(&self, other: &Self) -> bool {
@@ -94,6 +96,18 @@ pub struct LocalFiles {
     pub sent: BTreeMap<String, String>,
     /// By the image's name in the project.
     pub built: BTreeMap<String, BuiltImage>,
+    /// The local paths that were sent to volumes, by volume name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub copied: BTreeMap<String, CopiedFiles>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct CopiedFiles {
+    pub path: String,
+    pub list_id: String,
+    /// Null if the files are too large to be retained for a rollback.
+    pub image: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -141,57 +155,6 @@ pub struct SourceEdit {
     pub variables: BTreeMap<String, String>,
 }
 
-/// Body of `PUT /v1/bramble/projects/{project}`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, rename_all = "camelCase")]
-pub struct ProjectRequest {
-    /// The project's basis when the plan was made.
-    pub basis: String,
-    pub spec: ProjectSpec,
-    /// Marathon definitions. One without `instances` keeps its count, or starts again.
-    pub apps: Vec<Value>,
-    pub removed: Vec<AppId>,
-    /// The digests of the images' tags, by qualified name. A rollback takes precedence.
-    pub digests: BTreeMap<String, String>,
-    /// Null keeps a secret's value.
-    pub secrets: BTreeMap<String, Option<Vec<u8>>>,
-    /// Null keeps the stored source.
-    pub source: Option<ProjectSource>,
-    /// The other apps that may write to the volumes of `apps`.
-    pub accepted_writers: BTreeSet<AppId>,
-    pub options: ApplyOptions,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, rename_all = "camelCase")]
-pub struct ApplyOptions {
-    /// Only some services are deployed.
-    pub partial: bool,
-    /// The client sends or binds the local paths.
-    pub has_local_files: bool,
-    /// Deploy even if a service does not fit, loses data or shares a volume.
-    pub unchecked: bool,
-    /// Replace a source that was edited in the web UI.
-    pub discard_edits: bool,
-    /// End the rollbacks of images.
-    pub release_images: bool,
-    /// Restart the services whose image has been loaded again.
-    pub restart_reloaded: bool,
-    /// Leave new and stopped services stopped.
-    pub no_start: bool,
-    pub recreate: Recreate,
-}
-
-/// The existing services whose tasks a deployment replaces.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Recreate {
-    #[default]
-    Changed,
-    All,
-    None,
-}
-
 /// The effects of a project's deployment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
@@ -213,8 +176,6 @@ pub enum ProjectPatch {
     Move { home: String, unpin: bool },
     /// End the rollbacks of these services' images.
     ReleaseImages(BTreeSet<AppId>),
-    /// Remove the project's secrets that nothing uses.
-    RemoveSecrets {},
     /// Record that the permission for the bound paths was withdrawn.
     Unbind {},
 }

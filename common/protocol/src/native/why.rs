@@ -62,6 +62,9 @@ pub struct Why {
     pub app: String,
     pub instances: u32,
     pub running: u32,
+    /// Why the last deployment of the app's project has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_deployment: Option<String>,
     /// Running, but unhealthy or not ready.
     pub not_ready: u32,
     pub staging: u32,

@@ -111,13 +111,32 @@ operations! {
             force: bool, pull: bool, rollback: bool, timeout: Option<u64>
         ) => 200 StartedUpdate;
     }
+    "/v1/bramble/compose/up" () Leader {
+        /// Plan and deploy a Compose project, or ask for the files and builds that it needs
+        POST DeployProject: Change ?(force: bool, dry_run: bool), UpRequest => 200 UpResponse;
+    }
+    "/v1/bramble/compose/control" () Leader {
+        /// Start, restart, stop or remove the services of a project, or several apps
+        POST ControlServices: Change ?(force: bool, dry_run: bool), ControlRequest => 200 ControlResponse;
+    }
+    "/v1/bramble/compose/protect" () Leader {
+        /// Replicate the volumes of a project or of apps, with automatic failover
+        POST ProtectServices: Change ?(dry_run: bool), Target => 200 ProtectionPlan;
+    }
+    "/v1/bramble/compose/find" () Leader {
+        /// Find the project that Compose files belong to
+        POST FindProject: View, ProjectSelector => 200 FoundProject;
+    }
+    "/v1/bramble/outcome" () Leader {
+        /// Wait for the outcome of a deployment
+        POST AwaitOutcome: View, OutcomeRequest => 200 DeploymentProgress;
+    }
     "/v1/bramble/projects" () Leader {
         /// List the records of Compose projects
         GET ListProjects: View => 200 Projects;
     }
     "/v1/bramble/projects/{project}" (project) Leader {
-        /// Deploy a project's planned definitions
-        PUT ApplyProject: Operate ?(force: bool, dry_run: bool), ProjectRequest => 200 ProjectPlan;
+
         /// Change a project's record
         PATCH ChangeProject: Operate, ProjectPatch => 204 Empty;
         /// Remove the record and the secrets of a project that has no services
@@ -174,12 +193,6 @@ operations! {
         GET ExportVolume: Change Any ?(snapshot: Option<String>) => 200 Tar;
         /// Replace a volume's data with a tar archive
         PUT ImportVolume: Change Stream ?(node: Option<String>), Binary => 202 VolumeView;
-    }
-    "/v1/bramble/volumes/{volume}/files" (volume) Leader, Streamed {
-        /// Get the list of files that were last sent, and the content of the given paths
-        POST InspectVolumeFiles: Change, Vec<String> => 200 VolumeFiles;
-        /// Stop a volume's apps, and apply a tar archive of changed files
-        PUT UpdateVolumeFiles: Change Stream ?(pause: Option<bool>), Binary => 200 VolumeView;
     }
     "/v1/bramble/volumes/{volume}/snapshots" (volume) Leader, OwnMethodsOnly {
         /// Take a snapshot of a replicated volume
@@ -562,6 +575,6 @@ operations! {
     }
     "/v1/bramble/runs" () Leader {
         /// Run a command once
-        POST RunOnce: Change, Definition => 201 RunStarted;
+        POST RunOnce: Change ?(project: Option<String>), Definition => 201 RunStarted;
     }
 }

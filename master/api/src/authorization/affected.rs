@@ -2,11 +2,13 @@
 
 use super::CLUSTER_SCOPE;
 use super::confinement::Confinement;
-use bramble_core::command::{AppChange, Command, GroupChange, KvCommand, VolumeChange};
+use bramble_core::command::{
+    AppChange, Command, GroupChange, KvCommand, OperationStart, VolumeChange,
+};
 use bramble_core::kv::task_space;
 use bramble_core::model::{
-    App, DeploymentId, ExternalSource, InstanceId, LABEL_REPLICATION, SpaceId, State, VolumeId,
-    is_contents_secret, project_of_image,
+    App, AppId, DeploymentId, DesiredState, ExternalSource, InstanceId, Job, LABEL_REPLICATION,
+    SpaceId, State, VolumeId, is_contents_secret, project_of_image,
 };
 
 /// Returns the paths of all resources that a command changes or reads.
@@ -28,9 +30,14 @@ pub(super) fn affected_paths(confinement: &Confinement<'_>, command: &Command) -
     match command {
         Command::ChangeApps { changes, force, .. } => {
             let apps = changes.iter().flat_map(|change| paths_of_change(confinement, change));
-            apps.chain(cancelled_deployment_apps(state, changes, *force)).collect()
+            apps.chain(cancelled_deployment_apps(
+                state,
+                changes.iter().map(AppChange::app_id),
+                *force,
+            ))
+            .collect()
         }
-        Command::ChangeGroup { groups, apps, force, project, .. } => {
+        Command::ChangeGroup { group, groups, apps, force, project, operation, .. } => {
             let changed = groups.iter().filter_map(|change| match change {
                 // The unchanged parents of the target group need no permission.
                 GroupChange::Put { id, dependencies } => {
@@ -46,7 +53,9 @@ pub(super) fn affected_paths(confinement: &Confinement<'_>, command: &Command) -
             changed
                 .chain(apps_of)
                 .chain(secrets)
-                .chain(cancelled_deployment_apps(state, apps, *force))
+                .chain(project.iter().map(|_| group.to_string()))
+                .chain(operation.iter().flat_map(|start| paths_of_operation(state, start)))
+                .chain(cancelled_deployment_apps(state, apps.iter().map(AppChange::app_id), *force))
                 .collect()
         }
         Command::EnforceRole { group, .. } | Command::ChangeProject { id: group, .. } => {
@@ -68,20 +77,7 @@ pub(super) fn affected_paths(confinement: &Confinement<'_>, command: &Command) -
             .map(|name| format!("/{}", project_of_image(name).unwrap_or_default()))
             .collect(),
         Command::RemoveSecret { name } => vec![name.clone()],
-        Command::PutJob { job, .. } => {
-            let existing_secrets = state.jobs.get(&job.name).map(|record| secrets(&record.job.app));
-            let existing_secrets = existing_secrets.unwrap_or_default();
-            let new_secrets =
-                secrets(&job.app).into_iter().filter(|secret| !existing_secrets.contains(secret));
-            let existing = state.jobs.get(&job.name).map(|record| &*record.job.app);
-            let volumes = newly_mounted(state, existing, &job.app);
-            [job.name.path().to_string()]
-                .into_iter()
-                .chain(new_secrets)
-                .chain(volumes)
-                .chain(job.app.restricted_paths())
-                .collect()
-        }
+        Command::PutJob { job, .. } => paths_of_job(state, job),
         Command::RunJob { name, app: Some(app) } => {
             [name.path().to_string()].into_iter().chain(app.restricted_paths()).collect()
         }
@@ -102,6 +98,32 @@ pub(super) fn affected_paths(confinement: &Confinement<'_>, command: &Command) -
     }
 }
 
+fn paths_of_job(state: &State, job: &Job) -> Vec<String> {
+    let existing = state.jobs.get(&job.name).map(|record| &*record.job.app);
+    let existing_secrets = existing.map(secrets).unwrap_or_default();
+    let new_secrets =
+        secrets(&job.app).into_iter().filter(|secret| !existing_secrets.contains(secret));
+    let volumes = newly_mounted(state, existing, &job.app);
+    [job.name.path().to_string()]
+        .into_iter()
+        .chain(new_secrets)
+        .chain(volumes)
+        .chain(job.app.restricted_paths())
+        .collect()
+}
+
+/// The later steps of a stop or a removal override the deployments in progress.
+fn paths_of_operation(state: &State, start: &OperationStart) -> Vec<String> {
+    let mut paths = Vec::from_iter(start.services.iter().map(ToString::to_string));
+    paths.extend(cancelled_deployment_apps(state, start.services.iter(), !start.desired.is_up()));
+    paths.extend(start.jobs.iter().flat_map(|planned| paths_of_job(state, &planned.job)));
+    paths.extend(start.removed_jobs.iter().map(|name| name.path().to_string()));
+    if let DesiredState::Down(cleanup) = &start.desired {
+        paths.extend(cleanup.named_volumes.iter().map(|id| scope_of(state, id)));
+    }
+    paths
+}
+
 /// Data without a record belongs to the cluster.
 fn scope_of(state: &State, id: &VolumeId) -> String {
     state.volumes.get(id).map_or(CLUSTER_SCOPE, |volume| &volume.scope).into()
@@ -115,6 +137,7 @@ pub(super) fn volume_scopes(state: &State, change: &VolumeChange) -> Vec<String>
         }
         VolumeChange::Update { id, .. }
         | VolumeChange::Remove { id, .. }
+        | VolumeChange::SetGrowth { id, .. }
         | VolumeChange::Adopt { id, .. } => {
             vec![scope_of(state, id)]
         }
@@ -154,9 +177,15 @@ fn newly_mounted(state: &State, old: Option<&App>, new: &App) -> Vec<String> {
 }
 
 /// Returns the apps of the deployments that a forced change cancels.
-fn cancelled_deployment_apps(state: &State, changes: &[AppChange], force: bool) -> Vec<String> {
-    let affected = changes.iter().filter(|_| force).map(AppChange::app_id);
-    let deployments = affected.flat_map(|id| state.deployments_touching(id));
+fn cancelled_deployment_apps<'a>(
+    state: &State,
+    changed: impl Iterator<Item = &'a AppId>,
+    force: bool,
+) -> Vec<String> {
+    if !force {
+        return Vec::new();
+    }
+    let deployments = changed.flat_map(|id| state.deployments_touching(id));
     deployments.flat_map(|deployment| deployment.affected()).map(|id| id.to_string()).collect()
 }
 
@@ -243,6 +272,7 @@ pub(super) fn chosen_code<'a>(state: &'a State, command: &'a Command) -> Vec<&'a
                 .iter()
                 .filter_map(|change| definition_of(state, change))
                 .filter(is_changed)
+                .chain(command.jobs().map(|job| &*job.app))
                 .collect()
         }
         Command::PutJob { job, .. } => vec![&job.app],

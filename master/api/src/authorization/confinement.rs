@@ -78,7 +78,9 @@ impl Confinement<'_> {
             .keys()
             .chain(self.state.terminating.keys())
             .filter(|id| self.group_of(id.as_str()) == Some(group));
-        self.apps(ids.flat_map(|id| self.versions(id)))
+        let jobs = self.state.jobs.values().map(|record| &*record.job.app);
+        let jobs = jobs.filter(|app| self.group_of(app.id.as_str()) == Some(group));
+        self.apps(ids.flat_map(|id| self.versions(id)).chain(jobs))
     }
 
     /// Checks an image that is looked up for any of the user's groups.
@@ -100,8 +102,25 @@ impl Confinement<'_> {
         match command {
             Command::ChangeApps { changes, .. } => self.changes(changes, None),
             // The command of a plan has no ID, and its lookups are not recorded.
-            Command::ChangeGroup { apps, project, deployment_id, .. } => self
-                .changes(apps, project.as_deref().filter(|_| !deployment_id.as_str().is_empty())),
+            Command::ChangeGroup { apps, project, deployment_id, .. } => {
+                let updated = project.iter().flat_map(|commit| commit.pending_files.keys());
+                let mut volumes = updated.filter_map(|name| state.volume_named(name));
+                volumes.try_for_each(|(_, volume)| self.inputs(&volume.scope))?;
+                command
+                    .jobs()
+                    .filter(|job| !job.disabled)
+                    .try_for_each(|job| self.run(&job.app))?;
+                self.changes(
+                    apps,
+                    project.as_deref().filter(|_| !deployment_id.as_str().is_empty()),
+                )
+            }
+            Command::PutJob { job, .. } if job.disabled => Ok(()),
+            Command::PutJob { job, .. } => self.run(&job.app),
+            Command::RunJob { name, app } => {
+                let stored = state.jobs.get(name).map(|record| &*record.job.app);
+                app.as_deref().or(stored).map_or(Ok(()), |app| self.run(app))
+            }
             Command::Scale { app_id, .. } => self.apps(self.versions(app_id)),
             Command::RollBack { id, .. } | Command::Promote { id } => {
                 let Some(deployment) = state.deployments.get(id) else { return Ok(()) };
@@ -168,11 +187,16 @@ impl Confinement<'_> {
         })
     }
 
+    fn run(&self, app: &App) -> Result<(), ApiError> {
+        self.apps([app].into_iter().chain(self.volume_peers(app)))
+    }
+
     pub fn volume_peers(&self, app: &App) -> impl Iterator<Item = &App> {
         let shares_volume = |other: &&App| {
             other.named_mounts().any(|mount| app.named_mounts().any(|own| own.name == mount.name))
         };
-        self.state.apps.values().map(|record| &*record.app).filter(shares_volume)
+        let jobs = self.state.jobs.values().map(|record| &*record.job.app);
+        self.state.apps.values().map(|record| &*record.app).chain(jobs).filter(shares_volume)
     }
 
     /// Nodes find an image by its digest alone, and list it under its tag for all groups.
@@ -184,6 +208,11 @@ impl Confinement<'_> {
                 .versions(&app.id)
                 .iter()
                 .any(|old| self.state.recorded_digest(old, &name) == Some(digest))
+            || self
+                .state
+                .image_names
+                .get(&name)
+                .is_some_and(|loaded| loaded.find(digest).is_some())
             || revisions
                 .flat_map(|revision| revision.images.values())
                 .any(|image| image.name == name && image.digest == digest);

@@ -25,7 +25,16 @@ pub(super) fn images(state: &State) -> BTreeSet<String> {
 pub(super) fn check_images(state: &State, command: &Command) -> Result<(), ApiError> {
     let apps = chosen_code(state, command).into_iter();
     let system = apps.filter(|app| admin_secrets(app).next().is_some());
-    system.flat_map(App::images).try_for_each(|image| check_image_origin(state, &image))
+    for app in system {
+        for image in app.images() {
+            check_image_origin(state, &image)?;
+            let earlier = state.image_names.get(&image).zip(app.image_digests.get(&image));
+            if earlier.and_then(|(loaded, id)| loaded.find(id)).is_some_and(|it| it.by_operator) {
+                return Err(ApiError::UntrustedImage { name: image });
+            }
+        }
+    }
+    Ok(())
 }
 
 /// A name is reserved only once a system workload uses it, so an operator may have loaded it before.

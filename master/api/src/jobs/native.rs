@@ -1,6 +1,7 @@
 //! Native job endpoints: jobs with their runs, and one-off runs.
 
 use super::{change, count_runs, stage};
+use crate::authorization;
 use crate::call::RequestContext;
 use crate::change as log;
 use crate::error::ApiError;
@@ -9,6 +10,7 @@ use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::event::Event;
+use bramble_core::level::Gate;
 use bramble_core::model::{
     App, Instance, InstanceId, Job, JobName, JobRecord, Offer, Owner, PastRun, RunCounts, State,
     Time, Trigger,
@@ -223,8 +225,13 @@ pub(crate) async fn kill(
     Ok(())
 }
 
-/// `POST /v1/bramble/runs`: runs the app definition in the body once.
-pub(crate) async fn run_once(call: &RequestContext, body: Body) -> Result<RunStarted, ApiError> {
+/// `POST /v1/bramble/runs`: runs the app definition in the body once. The run of a user who has a role only for
+/// its `project` belongs to that group.
+pub(crate) async fn run_once(
+    call: &RequestContext,
+    project: Option<&str>,
+    body: Body,
+) -> Result<RunStarted, ApiError> {
     let body = call.definition(body::any_json(&call.headers, body).await?);
     let (mut app, errors) = checked(&body, call.api().store.now());
     if !errors.is_empty() {
@@ -238,7 +245,13 @@ pub(crate) async fn run_once(call: &RequestContext, body: Body) -> Result<RunSta
     app.instances = 1;
     app.health_checks.clear();
     app.readiness_checks.clear();
-    let name = JobName(one_off_name(&body));
+    let mut name = JobName(one_off_name(&body));
+    if let Some(project) = project.filter(|_| authorization::permit_scope(call, "/").is_err()) {
+        if !call.api().store.read(|state| state.supports(Gate::ProjectOperations)) {
+            return Err(ApiError::UpgradeFirst("one-off runs in a group"));
+        }
+        name = JobName(format!("{}/{name}", bramble_compose::project_id(project)));
+    }
     let job = Box::new(Job::new(name.clone(), Trigger::Single, app));
     let (next, runs_left, counts) = (None, None, RunCounts::default());
     log::commit(call, Command::PutJob { job, next, left: runs_left, counts }).await?;

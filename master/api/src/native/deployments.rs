@@ -41,7 +41,7 @@ pub(crate) async fn withdraw(
     Ok(change::typed_result(StatusCode::OK, &started))
 }
 
-fn view(deployment: &Deployment, state: &State) -> DeploymentView {
+pub(super) fn view(deployment: &Deployment, state: &State) -> DeploymentView {
     let apps = progress(deployment, state);
     let is_waiting =
         |app: &Progress<'_>| matches!(app.stage, Stage::CanaryWaiting | Stage::GreenWaiting);

@@ -48,15 +48,18 @@ pub(crate) fn list(call: &RequestContext) -> Vec<AppImage> {
 }
 
 fn view(state: &State, app: &App, image: String) -> AppImage {
-    let loaded_at = state.image_names.get(&image).map(|name| name.since);
+    let loaded = state.image_names.get(&image);
     let mut tasks =
         state.instances_of(&app.id).filter_map(|instance| instance.task.as_ref()?.started_at);
     AppImage {
         app: app.id.to_string(),
         digest: state.recorded_digest(app, &image).map(str::to_string),
         pulled_digest: state.pulled_digest(&image).map(str::to_string),
-        loaded: loaded_at.is_some(),
-        reloaded: loaded_at.is_some_and(|at| tasks.any(|started_at| started_at < at)),
+        loaded: loaded.is_some(),
+        reloaded: loaded.is_some_and(|name| match name.history.is_empty() {
+            true => tasks.any(|started_at| started_at < name.since),
+            false => state.recorded_digest(app, &image) != state.pulled_digest(&image),
+        }),
         update: state.apps.get(&app.id).and_then(update_view),
         image,
     }

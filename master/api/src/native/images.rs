@@ -13,7 +13,8 @@ use crate::transport::body;
 use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_core::command::Command;
-use bramble_core::model::{AgentId, App, State, qualified_name};
+use bramble_core::level::Gate;
+use bramble_core::model::{AgentId, App, State, pinned_reference, qualified_name};
 use bramble_master::streams::AgentStream;
 use bramble_net::read_frame;
 use bramble_protocol::message::{ImageSummary, LoadProgress, StreamRequest};
@@ -91,7 +92,9 @@ pub(crate) async fn load(
     let name = op.name.filter(|name| !name.is_empty());
     let file = op.file.filter(|file| !file.is_empty());
     let reserved = Vec::from_iter(reserved_images(call));
-    let request = StreamRequest::LoadNamed { name, file, reserved };
+    let keeps_history = call.api().store.read(|state| state.supports(Gate::ProjectOperations));
+    let keeps_replaced = keeps_history && call.principal.agent().is_none();
+    let request = StreamRequest::LoadNamed { name, file, reserved, keeps_replaced };
     let (agents, all_agents) = match &op.agent {
         Some(agent) => (vec![find_agent(call, agent)?], false),
         None => (wait_for_agents(call).await?, true),
@@ -112,7 +115,11 @@ pub(crate) async fn load(
     for (agent_id, error) in &unreachable {
         tracing::info!(%agent_id, %error, "skipping unavailable agent for image load");
     }
-    let names = NameRecorder { shared: call.shared.clone(), by_operator: is_below_admin(call) };
+    let names = NameRecorder {
+        shared: call.shared.clone(),
+        by_operator: is_below_admin(call),
+        keeps_history,
+    };
     // An agent must not decide which image other nodes run under a name.
     start_upload(call, opened, archive, call.principal.agent().is_none().then_some(names))
 }
@@ -120,6 +127,7 @@ pub(crate) async fn load(
 struct NameRecorder {
     shared: Arc<Shared>,
     by_operator: bool,
+    keeps_history: bool,
 }
 
 /// Records in the cluster state which digests the loaded names refer to from now on.
@@ -132,10 +140,30 @@ async fn record_names(recorder: &NameRecorder, images: &[ImageView]) {
     for image in images {
         names.entry(image.reference.clone()).or_default().insert(image.digest.clone());
     }
-    let Ok(master) = api.master() else { return };
-    let command = Command::NameImages { images: names, by_operator: recorder.by_operator };
+    let (Ok(master), Ok(leader)) = (api.master(), api.leader()) else { return };
+    let NameRecorder { by_operator, keeps_history, .. } = *recorder;
+    let earlier = |state: &State| {
+        let current = |name: &String| {
+            Vec::from_iter(
+                state
+                    .image_digests(name)
+                    .iter()
+                    .map(|digest| qualified_name(&pinned_reference(name, digest))),
+            )
+        };
+        Vec::from_iter(
+            names.keys().flat_map(|name| [state.replaced_images_of(name), current(name)].concat()),
+        )
+    };
+    let mut dropped = if keeps_history { api.store.read(earlier) } else { Vec::new() };
+    let command = Command::NameImages { images: names.clone(), by_operator, keeps_history };
     if let Err(error) = change::with_propose_timeout(master.propose.propose(command)).await {
         tracing::warn!(%error, "failed to record image names, unreachable agents may keep using an older image");
+    }
+    let retained = api.store.read(earlier);
+    dropped.retain(|reference| !retained.contains(reference));
+    if let Err(error) = leader.remove_images(dropped).await {
+        tracing::warn!(%error, "failed to remove replaced images");
     }
 }
 
@@ -159,7 +187,7 @@ pub(crate) async fn remove(
             return Err(ApiError::ImageInUse { name: name.into(), app });
         }
     }
-    let images = remove_all(call, vec![name.to_string()]).await?;
+    let images = call.api().leader()?.remove_images(vec![name.to_string()]).await?;
     if images.is_empty() {
         return Err(ApiError::ImageUnknown(name.into()));
     }
@@ -177,7 +205,7 @@ pub(crate) async fn prune(call: &RequestContext) -> Result<RemovedImages, ApiErr
     let referenced = call.api().store.read(referenced_images);
     let unused: Vec<String> =
         agent_images.into_iter().filter(|name| !referenced.contains(name)).collect();
-    Ok(if unused.is_empty() { BTreeMap::new() } else { remove_all(call, unused).await? })
+    Ok(call.api().leader()?.remove_images(unused).await?)
 }
 
 /// Returns the fully qualified image names used by any job, stored project, or version of an app or pod.
@@ -188,38 +216,9 @@ fn referenced_images(state: &State) -> BTreeSet<String> {
     versions
         .flat_map(|app| app.images().flat_map(move |image| [pinned(app, &image), image]))
         .chain(state.image_users().into_keys())
-        .chain(state.images_of_stored_projects().cloned())
+        .chain(state.images_of_stored_projects().chain(state.images_of_revisions()).cloned())
+        .chain(state.replaced_images())
         .collect()
-}
-
-/// Removes images from every connected agent. Returns the agents that had each image.
-async fn remove_all(
-    call: &RequestContext,
-    references: Vec<String>,
-) -> Result<BTreeMap<String, Vec<String>>, ApiError> {
-    let request = StreamRequest::RemoveImages { references };
-    let agents = call.api().streams.trusted();
-    let removed = |agent| query_agent::<Vec<String>>(call.api(), agent, request.clone());
-    let responses = join_all(agents.iter().map(removed)).await;
-    let (mut images, mut last_error) = (BTreeMap::new(), None);
-    for (agent, response) in agents.iter().zip(responses) {
-        match response {
-            Ok(names) => {
-                for name in names {
-                    images.entry(name).or_insert_with(Vec::new).push(agent.to_string());
-                }
-            }
-            Err(error) => last_error = Some(error),
-        }
-    }
-    if let (true, Some(last_error)) = (images.is_empty(), last_error) {
-        return Err(last_error);
-    }
-    if !images.is_empty() {
-        let names = images.keys().map(|name| (name.clone(), BTreeSet::new())).collect();
-        change::commit(call, Command::NameImages { images: names, by_operator: false }).await?;
-    }
-    Ok(images)
 }
 
 /// Sends an archive to agents and streams their progress to the client line by line.

@@ -25,6 +25,7 @@ mod network_settings;
 pub(super) mod networks;
 mod notes;
 pub(super) mod os;
+mod outcome;
 mod plan;
 mod planning;
 pub(super) mod projects;
@@ -61,6 +62,7 @@ pub(super) use images::{
 pub(super) use key_rotation::rotate_keys;
 pub(super) use logs::logs;
 pub(super) use members::{masters, own_removal, remove_node, views as master_views};
+pub(super) use outcome::outcome;
 pub(super) use plan::plan;
 pub(super) use replacement::replace_node;
 pub(super) use secrets::{

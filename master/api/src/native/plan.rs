@@ -87,6 +87,7 @@ pub(super) fn change(state: &State, id: &AppId, new: Option<&App>) -> Option<Pla
                 .or_else(|| Some(state.pinned_image(app)?.digest))
         }),
         nodes: Vec::new(),
+        is_job: false,
         volumes: app.local_volumes().map(|(path, _)| path.to_string()).collect(),
         named_volumes: app.named_mounts().map(|mount| mount.name.to_string()).collect(),
         reuses_data: old.is_none() && has_retained_data(state, app),

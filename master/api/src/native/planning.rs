@@ -9,6 +9,11 @@ use bramble_master::image_updates::resolve_all;
 use bramble_protocol::rest::app::canonical;
 use serde_json::json;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+const CONCURRENT_PLANS_MAX: usize = 2;
+const PLANNING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the facts that the client may see.
 pub(super) fn cluster(call: &RequestContext) -> Cluster {
@@ -52,11 +57,29 @@ pub(super) fn cluster(call: &RequestContext) -> Cluster {
     Facts { apps: apps.iter().map(|app| json!(canonical(app))).collect(), ..facts }.into()
 }
 
-/// Translating a large file is slow enough to block the async runtime.
+/// Translating a large file is slow enough to block the async runtime. The work keeps its slot until it ends, so
+/// that slow sources cannot take all processors.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::TooManyRequests)
+    static SLOTS: Semaphore = Semaphore::const_new(CONCURRENT_PLANS_MAX);
+    let slot = tokio::time::timeout(PLANNING_TIMEOUT, SLOTS.acquire())
+        .await
+        .map_err(|_| ApiError::TooManyRequests)?;
+    let planning = tokio::task::spawn_blocking(move || {
+        let _slot = slot;
+        work()
+    });
+    let too_slow = |_| {
+        ApiError::Project(format!(
+            "planning took more than {} s. Split the project",
+            PLANNING_TIMEOUT.as_secs()
+        ))
+    };
+    tokio::time::timeout(PLANNING_TIMEOUT, planning)
+        .await
+        .map_err(too_slow)?
+        .map_err(|_| ApiError::TooManyRequests)
 }
 
 /// Plans, gathers the facts that the plan asks for, and plans again. `invalid` converts the planner's errors.
@@ -69,7 +92,17 @@ pub(super) async fn complete(
 ) -> Result<Plan, ApiError> {
     let run = move |cluster: Arc<Cluster>| blocking(move || plan(&cluster));
     let draft = run.clone()(cluster.clone()).await?.map_err(&invalid)?;
-    let facts = Arc::make_mut(cluster);
+    look_up(call, Arc::make_mut(cluster), &draft, dry_run).await?;
+    run(cluster.clone()).await?.map_err(invalid)
+}
+
+/// Adds the images of a draft to the facts.
+pub(super) async fn look_up(
+    call: &RequestContext,
+    facts: &mut Cluster,
+    draft: &Plan,
+    dry_run: bool,
+) -> Result<(), ApiError> {
     // Only a user who may deploy can have tags looked up.
     if call
         .principal
@@ -82,5 +115,5 @@ pub(super) async fn complete(
             facts.images.extend(resolved.into_iter().map(|found| (found.image.clone(), found)));
         }
     }
-    run(cluster.clone()).await?.map_err(invalid)
+    Ok(())
 }

@@ -47,10 +47,14 @@ pub(crate) async fn translate(
             cluster,
         )
     };
-    let Plan { apps, warnings, mut notes, resources, .. } =
+    let Plan { apps, jobs, warnings, mut notes, resources, .. } =
         planning::complete(call, &mut Arc::new(cluster), op.dry_run, planner, ApiError::from)
             .await?;
     notes.extend(warnings);
+    notes.extend(
+        jobs.keys()
+            .map(|id| format!("{id} is left out, because only a project can have a schedule")),
+    );
     for (name, volume) in resources.volumes.iter().filter(|(_, volume)| !volume.settings.is_empty())
     {
         let options = volume.settings.clone();

@@ -4,7 +4,9 @@ use super::{agents, members, stream_permit};
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use bramble_core::autopilot::RaftRole;
-use bramble_core::model::{AppId, DataItem, FAILOVER_VOTERS_MIN, NodeId, SkippedPath, State, Time};
+use bramble_core::model::{
+    AppId, DataItem, FAILOVER_VOTERS_MIN, GroupId, NodeId, SkippedPath, State, Time,
+};
 use bramble_core::remedy::{Operation, Remedy};
 use bramble_core::units::format_age;
 use bramble_core::what_if::{AppOutcome, BestCopy, Facts, Risk, loss_of};
@@ -160,17 +162,18 @@ fn describe(
     if voters.len() < FAILOVER_VOTERS_MIN {
         masters = Remedy::outside("first run at least three masters");
     }
+    let project =
+        GroupId::parent_of(app.as_str()).filter(|group| state.projects.contains_key(group));
+    let name = project.as_ref().map_or(app.as_str(), GroupId::as_str).trim_start_matches('/');
+    let protect = Operation::Protect { name: name.into() };
     match risk {
         Risk::NoQuorum => ("the masters have no quorum".into(), Remedy::outside(quorum_remedy)),
-        Risk::SingleCopy { volume } => (
-            format!("volume {volume} has no replica"),
-            masters.and_run("protect it", Operation::ProtectVolume { volume: volume.to_string() }),
-        ),
+        Risk::SingleCopy { volume } => {
+            (format!("volume {volume} has no replica"), masters.and_run("protect it", protect))
+        }
         Risk::ManualFailover { volume } => (
             format!("volume {volume} waits for a manual failover"),
-            masters
-                .and_run("make it automatic", Operation::set_failover(volume, "auto"))
-                .and_run("then", Operation::Restart { app: app.to_string() }),
+            masters.and_run("make it automatic", protect),
         ),
         Risk::FailoverBlocked { volume, obstacle } => (
             format!("volume {volume} cannot fail over, because {obstacle}"),
@@ -179,6 +182,15 @@ fn describe(
                 Operation::InspectVolume { volume: volume.to_string() },
             ),
         ),
+        Risk::Pinned
+            if state.apps.get(app).is_some_and(|it| it.app.bound_paths().next().is_some()) =>
+        {
+            (
+                format!("it binds paths on {node}"),
+                masters
+                    .and_run("on that node, in the project's directory", Operation::ProtectProject),
+            )
+        }
         Risk::Pinned => (
             format!("it is pinned to {node}"),
             Remedy::run("after the loss", Operation::replace_node(node)),
@@ -217,7 +229,7 @@ fn describe(
         ),
         Risk::HostPath { path } => (
             format!("without the files in {node}:{path}"),
-            Remedy::edit("use a replicated volume for data, or pin the app"),
+            Remedy::run("for the steps that move its data into a replicated volume", protect),
         ),
     }
 }

@@ -4,8 +4,8 @@ use super::forecast::{excluding, view, without_addresses};
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use bramble_core::model::{
-    AgentId, App, AppId, AppRecord, AuditEntry, AuditRecord, HostAlertKind, Offer, RollbackRecord,
-    State, Task, TaskExit, TaskState, Time, Toleration, Unresizable,
+    AgentId, App, AppId, AppRecord, AuditEntry, AuditRecord, GroupId, HostAlertKind, Offer,
+    RollbackRecord, State, Task, TaskExit, TaskState, Time, Toleration, Unresizable,
 };
 use bramble_core::remedy::Operation;
 use bramble_core::scaling::{has_manual_override, policy};
@@ -113,6 +113,8 @@ fn explain(
         outlook: view(state, &record.app, outlook),
         lost_ports,
         unreached,
+        failed_deployment: GroupId::parent_of(id.as_str())
+            .and_then(|group| Some(state.last_failure_of(&group)?.to_string())),
         ..Why::default()
     };
     // Tasks are only resized during a deployment.

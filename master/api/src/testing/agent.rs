@@ -157,6 +157,9 @@ async fn handle_stream(
             write_frame(&mut send, &StreamReply::Ready).await.unwrap();
             write_frame(&mut send, &vec![image()]).await.unwrap();
         }
+        StreamRequest::DescribeFiles { .. } => {
+            write_frame(&mut send, &StreamReply::NotFound("no such image".into())).await.unwrap();
+        }
         StreamRequest::ListVolumes => {
             let volume = |id: &str, size_bytes| VolumeSummary { id: VolumeId::new(id), size_bytes };
             write_frame(&mut send, &StreamReply::Ready).await.unwrap();

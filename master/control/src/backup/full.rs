@@ -10,7 +10,7 @@ use crate::streams::AgentStream;
 use bramble_core::backup::{BackupPlan, CopySet, Hook, PauseTarget, PlannedItem};
 use bramble_core::command::{BackupChange, Command};
 use bramble_core::deploy::{Holdings, ImagePull};
-use bramble_core::model::{AgentId, BackupOptions, DataItem, State, Time};
+use bramble_core::model::{AgentId, BackupOptions, DataItem, State, Time, qualified_name};
 use bramble_protocol::backup::{BackupContents, BackupItem, ItemFailure, ItemKind, RetainedItem};
 use bramble_protocol::message::{ImageSummary, StreamRequest};
 use std::collections::{BTreeMap, BTreeSet};
@@ -146,7 +146,10 @@ impl<D: Destination> FullBackup<'_, D> {
             (self.leader.streams.connected(), loaded_images(self.leader).await);
         let holdings = self.leader.leader_state.images.holdings();
         let lost = self.leader.store.read(|state| {
-            images.retain(|(name, digest), _| state.image_digests(name).contains(digest));
+            let replaced = replaced_images_in_use(state);
+            images.retain(|(name, digest), _| {
+                state.image_digests(name).contains(digest) || replaced.contains(name)
+            });
             lost_images(state, (&connected, &holdings), &images)
         });
         let mut omitted = Vec::new();
@@ -338,6 +341,15 @@ impl Leader {
             })
         })
     }
+}
+
+/// Returns the loaded images that have lost their names, but that apps still run.
+fn replaced_images_in_use(state: &State) -> BTreeSet<String> {
+    let apps = state.apps.values().map(|record| &*record.app);
+    let used = apps.flat_map(|app| {
+        app.tagged_images().map(move |name| qualified_name(&state.reference_to_run(app, &name)))
+    });
+    &BTreeSet::from_iter(used) & &state.replaced_images()
 }
 
 /// Returns the loaded images that apps or jobs name and that no agent has listed, with the nodes that may have them.

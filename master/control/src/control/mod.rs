@@ -16,6 +16,7 @@ mod load;
 mod metric;
 mod offer_cache;
 mod prefetch;
+mod projects;
 mod scheduler;
 mod volumes;
 
@@ -70,6 +71,7 @@ pub async fn run(control: Control, stop: CancellationToken) {
         autoscale::run(&control, &stop),
         frameworks::run(&control, &stop),
         jobs::run(&control, &stop),
+        projects::run(&control, &stop),
         key_expiry::run(&control, &stop),
         volumes::run(&control, &stop),
         backups::run(&control, &stop),

@@ -1,9 +1,7 @@
 //! Tracks the assignments sent to an agent, and computes the diff to the current state.
 
 use crate::vault::Vault;
-use bramble_core::model::{
-    AgentId, Assignment, Goal, State, TaskId, TaskNetwork, Time, pinned_reference,
-};
+use bramble_core::model::{AgentId, Assignment, Goal, State, TaskId, TaskNetwork, Time};
 use bramble_core::taskenv;
 use bramble_protocol::message::AssignmentSet;
 use bramble_protocol::secret::Secret;
@@ -74,14 +72,22 @@ impl SentAssignments {
                     assignment.spec.pod.iter_mut().map(|container| &mut container.spec);
                 let images = containers.filter_map(|spec| spec.image.as_mut());
                 for image in images.chain(assignment.spec.image.as_mut()) {
-                    image.digests = state.image_digests(&image.reference);
-                    if let Some(digest) = app
-                        .and_then(|app| state.recorded_digest(app, &image.reference))
-                        .filter(|_| !image.force_pull)
+                    let Some(app) = app else { break };
+                    image.digests = state.loaded_digests(app, &image.reference);
+                    let reference = state.reference_to_run(app, &image.reference);
+                    if reference != image.reference
+                        && !(image.force_pull && image.digests.is_empty())
                     {
-                        (image.reference, image.is_pinned) =
-                            (pinned_reference(&image.reference, digest), true);
+                        (image.reference, image.is_pinned) = (reference, true);
                     }
+                }
+                for (name, id) in &assignment.spec.named_volumes {
+                    let pending =
+                        state.volumes.get(id).and_then(|volume| volume.pending_files.clone());
+                    assignment
+                        .spec
+                        .pending_files
+                        .extend(pending.map(|files| (name.clone(), files)));
                 }
                 upserts.push(assignment);
                 if task.last_sequence > 0 {

@@ -149,6 +149,7 @@ impl<'a> AgentRights<'a> {
             Request::LoadImage
             | Request::LoadNamed { .. }
             | Request::ListImages
+            | Request::DescribeFiles { .. }
             | Request::RemoveImages { .. }
             | Request::FetchImage { .. }
             | Request::SaveImage { .. }
@@ -187,6 +188,7 @@ impl<'a> AgentRights<'a> {
         let node = self.state.nodes.get(&NodeId::new(self.id.as_str()));
         node.is_some_and(|node| node.role != NodeRole::Agent)
             || !self.state.image_digests(reference).is_empty()
+            || self.state.replaced_images().contains(&qualified_name(reference))
             || self.uses_image(reference)
     }
 
@@ -197,7 +199,7 @@ impl<'a> AgentRights<'a> {
             self.state.volumes.values().filter(|volume| volume.node.as_ref() == Some(self.id));
         let mut all = pinned
             .chain(self.apps().flat_map(App::images))
-            .chain(own_volumes.filter_map(|volume| volume.seed.clone()));
+            .chain(own_volumes.flat_map(|volume| volume.awaited_images().cloned()));
         let name = qualified_name(reference);
         let digest = name.split_once('@').map(|(_, digest)| digest.to_string());
         all.any(|own| {

@@ -5,6 +5,7 @@ pub mod alert_board;
 pub mod backup_activity;
 pub mod diagnostics;
 pub mod image_locations;
+mod image_removal;
 pub mod offers;
 pub mod pull_claims;
 pub mod queue;

@@ -15,12 +15,14 @@ texts! {
     deploy: "Deploy", "배포", "部署", "デプロイ";
     directory: "Directory", "디렉터리", "目录", "ディレクトリ";
     duplicate_name: "This name is used twice.", "이 이름이 두 번 사용되었습니다.", "此名称重复。", "この名前は重複しています。";
-    edit_project: "Edit project", "프로젝트 편집", "编辑项目", "プロジェクトを編集";
+    edit_is_temporary: "This app is a service of a Compose project. The project's next deployment discards changes that you make here.", "이 앱은 Compose 프로젝트의 서비스입니다. 여기에서 변경한 내용은 프로젝트의 다음 배포에서 사라집니다.", "此应用是 Compose 项目的服务。在此处所做的更改会在项目下次部署时被丢弃。", "このアプリは Compose プロジェクトのサービスです。ここでの変更は、プロジェクトの次のデプロイで破棄されます。";
+edit_project: "Edit project", "프로젝트 편집", "编辑项目", "プロジェクトを編集";
     edited_meanwhile: "The project has changed since you opened it. Your version would replace that change.", "프로젝트를 연 후 변경되었습니다. 계속하면 그 변경을 덮어씁니다.", "在你打开项目后，项目已被更改。你的版本将覆盖这些更改。", "開いた後にプロジェクトが変更されました。続行するとその変更を上書きします。";
     file_content: "Content", "내용", "内容", "内容";
     file_name: "File name", "파일 이름", "文件名", "ファイル名";
     home_node: "Home node", "홈 노드", "主节点", "ホームノード";
-    no_services: "No services", "서비스 없음", "没有服务", "サービスはありません";
+    last_deployment_failed: "The last deployment failed.", "마지막 배포가 실패했습니다.", "上次部署失败。", "前回のデプロイは失敗しました。";
+no_services: "No services", "서비스 없음", "没有服务", "サービスはありません";
     no_services_hint: "Edit the project to deploy it again.", "프로젝트를 편집하여 다시 배포하세요.", "编辑项目以重新部署。", "プロジェクトを編集して再デプロイしてください。";
     no_source: "The cluster does not have this project's files. Paste its Compose file. If it has local paths, run bramble compose up in its directory instead.", "클러스터에 이 프로젝트의 파일이 없습니다. Compose 파일을 붙여 넣으세요. 로컬 경로가 있으면 해당 디렉터리에서 bramble compose up을 실행하세요.", "集群中没有此项目的文件。请粘贴其 Compose 文件。如果它使用本地路径，请改为在其目录中运行 bramble compose up。", "クラスターにこのプロジェクトのファイルがありません。Compose ファイルを貼り付けてください。ローカルパスがある場合は、そのディレクトリで bramble compose up を実行してください。";
     plan_create: "Starts", "시작", "启动", "起動";

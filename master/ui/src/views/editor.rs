@@ -7,7 +7,7 @@ use crate::components::{Header, Input, Select, Tone, badge, checkbox, dialog, ic
 use crate::context::{Context, View};
 use crate::links;
 use crate::texts::Language;
-use bramble_core::model::{AppId, Role};
+use bramble_core::model::{App, AppId, Role};
 use maud::{Markup, html};
 use serde_json::json;
 
@@ -32,9 +32,14 @@ pub(crate) fn view(context: &Context<'_>) -> Option<View> {
         "overwrite": t.confirm_overwrite(), "save": t.save(), "fix": t.fix_errors(),
             "unchanged": t.no_difference(), "duplicate": t.duplicate_name(),
     });
+    let is_service = |app: &&std::sync::Arc<App>| context.state.project_of(&app.id).is_some();
+    let project_hint = html! { @if let Some(project) = edited.filter(is_service).and_then(|app| app.id.segments().next()) {
+        p.banner.warn { (t.edit_is_temporary()) " " a href={ "/ui/compose/" (project) } { (t.edit_project()) } }
+    } };
     let content = html! {
         div.stack {
             (Header { title, parents, ..Header::default() })
+            (project_hint)
             div.segments role="radiogroup" aria-label=(t.input_method()) {
                 @for (mode, label) in modes.into_iter()
                     .filter(|(mode, _)| id.is_none() || *mode != "compose") {
@@ -78,6 +83,7 @@ pub(crate) fn view(context: &Context<'_>) -> Option<View> {
         }
         (dialog("review", t.review_changes(), html! {
             p.muted { (t.review_hint()) }
+            (project_hint)
             ul.diff {}
             form.row.end method="dialog" {
                 button.button value="" { (t.cancel()) } button.button.primary value="yes" { (t.save()) }

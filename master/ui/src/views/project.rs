@@ -10,9 +10,10 @@ use crate::{alerts, format, links};
 use bramble_core::alerts::AlertSubject;
 use bramble_core::condition::Health;
 use bramble_core::model::{AppId, AppRecord, GroupId, ProjectRecord, RevisionCause, Role};
+use bramble_protocol::native::{ControlAction, ControlRequest, ProjectSelector, Target};
 use bramble_protocol::operations as op;
 use maud::{Markup, html};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 struct Project<'a> {
@@ -51,7 +52,13 @@ pub(crate) fn view(context: &Context<'_>, id: &str) -> Option<View> {
     ]);
     let logs = log_viewer(request, t.logs(), &AppId::new(group.as_str()), &[], None);
     let content = html! {
-        div.stack { (header) (summary) }
+        div.stack {
+            (header)
+            @if let Some(failure) = state.last_failure_of(&group) {
+                p #failure .banner.warn { b { (t.last_deployment_failed()) } " " span lang="en" { (failure) } }
+            }
+            (summary)
+        }
         (tabs(request, name, &[("", t.overview()), ("logs", t.logs()), ("revisions", t.revisions())]))
         @match request.get("tab") {
             "logs" => (logs),
@@ -69,26 +76,30 @@ fn actions(context: &Context<'_>, Project { id, services, .. }: &Project<'_>) ->
         .iter()
         .map(|health| health.record)
         .partition(|record| record.app.instances == 0 && !record.scaled_to_zero);
-    let scale = |label, records: &[&AppRecord], count: fn(&AppRecord) -> u32| {
-        let updates =
-            records.iter().map(|record| json!({"id": record.app.id, "instances": count(record)}));
-        Action::new(label, op::PutApps::new()).body(&Value::from_iter(updates))
+    let control = |label, action| {
+        let selector = ProjectSelector { name: Some(id.to_string()), ..ProjectSelector::default() };
+        let request = ControlRequest { target: Target::Project(Box::new(selector)), action };
+        Action::new(label, op::ControlServices::new()).body(&json!(request))
     };
+    let has_jobs =
+        context.state.scheduled_services(&GroupId::new(format!("/{id}"))).next().is_some();
     let update = Action::new(t.update_images(), op::UpdateAppImages::new(id).pull(true))
         .confirm(id, t.confirm_update_project());
     let removal = match services.len() {
-        0 => Action::delete(t.delete(), op::RemoveProject::new(id), id, t.confirm_forget()),
-        count => Action::delete(
+        0 if !has_jobs => {
+            Action::delete(t.delete(), op::RemoveProject::new(id), id, t.confirm_forget())
+        }
+        count => control(
             t.remove_services(),
-            op::RemoveGroup::new(id),
-            id,
-            &t.confirm_delete_group(count),
-        ),
+            ControlAction::Down { volumes: false, remove_orphans: true },
+        )
+        .confirm(id, &t.confirm_delete_group(count))
+        .destructive(),
     };
     html! {
-        @if !stopped.is_empty() { (scale(t.start(), &stopped, AppRecord::last_count).button()) }
+        @if !stopped.is_empty() { (control(t.start(), ControlAction::Start).button()) }
         @if !running.is_empty() {
-            (scale(t.stop(), &running, |_| 0).confirm(id, t.confirm_stop_project()).button())
+            (control(t.stop(), ControlAction::Stop).confirm(id, t.confirm_stop_project()).button())
             (update.button())
         }
         a.button.primary href={ "/ui/compose/" (id) } { (t.edit()) }
@@ -151,6 +162,7 @@ fn revisions(context: &Context<'_>, project: &Project<'_>) -> Markup {
     } else {
         t.confirm_revision().into()
     };
+    let group = GroupId::new(format!("/{}", project.id));
     let cause = |cause| match cause {
         RevisionCause::Files => t.cause_files(),
         RevisionCause::Browser => t.cause_browser(),
@@ -167,7 +179,7 @@ fn revisions(context: &Context<'_>, project: &Project<'_>) -> Markup {
                     @if age == 0 { span.badge.role { (t.current()) } }
                     @if revision.is_undone { (badge(Tone::Off, t.rolled_back())) }
                 }
-                small { (cause(revision.cause)) ", " (time::ago(revision.at)) @if let Some(user) = &revision.user { ", " (user) } }
+                small { (cause(revision.cause)) ", " (time::ago(revision.at)) @if let Some(user) = context.state.user_of(&group, revision) { ", " (user) } }
             }
             @if project.may_operate && age > 0 && revision.contents.is_some() {
                 (Action::new(t.roll_back(), route).confirm(&title, &consequence).button())

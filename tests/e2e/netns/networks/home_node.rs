@@ -62,14 +62,12 @@ volumes: {data: {}, pages: {}}";
         assert!(errors.contains(text), "{command}: {errors}");
     };
     // The first command normally starts before the cluster has noticed the loss.
-    expect("compose -p first down --volumes", 1, "Repeat the command");
-    expect("compose -p first down --volumes", 1, "nothing was removed");
+    expect("compose -p first down --volumes", 1, "when that node returns");
+    expect("compose -p first down --volumes", 1, "the volumes are deleted");
 
     expect("compose -p second stop", 0, "/second/db is on");
     expect("compose -p second rm --force --stop", 0, "removed /second/db");
 
-    expect("compose -p third down --volumes", 1, "nothing was removed");
-    assert_eq!(master.get("/v2/apps/third/db")["app"]["instances"], 1);
     expect("compose -p third down", 0, "/third/db is on");
     expect("compose -p third down", 0, "/third/db is on");
     assert_eq!(master.get("/v2/apps?id=/third")["apps"], serde_json::json!([]));
@@ -81,4 +79,10 @@ volumes: {data: {}, pages: {}}";
     let repeated = master.fails(&["stop", "fourth/web", "--wait", "--timeout", "1s"]);
     assert!(repeated.contains("after 1 s: /fourth/web is on"), "{repeated}");
     expect("rm fourth/web --wait --timeout 3s", 4, "after 3 s: /fourth/web is on");
+
+    cluster.lab.boot(1);
+    cluster.wait_for("the end of the interrupted removal", || {
+        let names = cluster.lab.node(0).succeeds(&["volume", "ls", "-q"]);
+        (!names.contains("first_") && names.contains("third_data")).then_some(())
+    });
 }

@@ -9,6 +9,7 @@ mod home_node;
 mod host;
 mod isolation;
 mod lifecycle;
+mod protection;
 mod six_nodes;
 
 use crate::netns::cluster::Cluster;

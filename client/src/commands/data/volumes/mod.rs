@@ -9,7 +9,7 @@ mod removal;
 pub(crate) use list::retention_notice;
 pub(crate) use node_removal::NodeVolumes;
 pub(crate) use operations::wait_for_replication;
-pub(crate) use operations::{is_of_project, name_in_backups, remove_unused};
+pub(crate) use operations::{is_of_project, remove_unused};
 
 pub(crate) use archive::{create_for_import, import_with};
 pub(crate) use operations::follow;

@@ -105,6 +105,9 @@ pub struct TaskSpec {
     /// The host paths of `volumes` that the task waits for. See [`crate::model::LABEL_REQUIRED_PATHS`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub required_paths: Vec<String>,
+    /// The files that named volumes get before the task starts, by volume name.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub pending_files: std::collections::BTreeMap<String, crate::model::PendingFiles>,
     /// The task on the same agent whose network namespace this task joins. `network` then has no ports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_of: Option<TaskId>,
@@ -132,6 +135,7 @@ impl TaskSpec {
             only_reports_health: false,
             secret_files: Vec::new(),
             required_paths: Vec::new(),
+            pending_files: <_>::default(),
             network_of: None,
             layer: None,
             command,

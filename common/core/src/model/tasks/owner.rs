@@ -51,7 +51,9 @@ impl std::fmt::Display for OwnerId<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::App(path) => f.write_str(path),
-            Self::Job(name) => write!(f, "job {name}"),
+            Self::Job(name) => {
+                write!(f, "job {}", name.replace(crate::model::job::ESCAPED_SLASH, "/"))
+            }
             Self::Framework(id) => write!(f, "framework {id}"),
         }
     }

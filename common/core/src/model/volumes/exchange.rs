@@ -27,6 +27,9 @@ pub struct VolumeAssignment {
     /// Whether the other node can hash its copy: the destination of the owner's move, or else the owner.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub peer_hashes: bool,
+    /// [`crate::model::VolumeRecord::grows`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub grows: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -180,6 +183,7 @@ impl State {
         };
         let peer_hashes = peer.is_some_and(|peer| self.agent_supports(peer, Gate::ComparedCopies));
         Some(VolumeAssignment {
+            grows: volume.grows,
             epoch,
             format,
             size_bytes,

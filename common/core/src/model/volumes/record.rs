@@ -65,7 +65,32 @@ with_item_state! {
         /// Set once the volume's instance has been removed. Unless it is named, the volume then expires.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub retention: Option<VolumeRetention>,
+        /// The local files of a project that the volume gets before its next task starts.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub pending_files: Option<PendingFiles>,
+        /// Whether the size is only a minimum, because the user has given none.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub grows: bool,
     }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingFiles {
+    /// The files image that has the new list, and at least the files that have changed.
+    pub image: String,
+    /// Identifies that list. A volume that has it needs no update.
+    pub list_id: String,
+    pub on_conflict: OnConflict,
+    pub since: Time,
+}
+
+/// The treatment of a file to update that the app has written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OnConflict {
+    Replace,
+    /// Renames the app's file. The plan found no conflict, so the app has written it since.
+    SetAside,
+    Keep,
 }
 
 /// How a node stores a volume.
@@ -213,7 +238,16 @@ pub fn loop_file_bytes(size_bytes: u64) -> u64 {
     size_bytes.max(REPLICATED_BYTES_MIN).saturating_mul(2)
 }
 
+/// Returns the size with which a replicated volume starts if it has none.
+pub fn starting_size(used_bytes: u64) -> u64 {
+    (used_bytes + used_bytes / 4).max(1).next_multiple_of(GROWN_FILE_BYTES_MIN)
+}
+
 impl VolumeRecord {
+    /// Returns the files images that the volume has yet to get its files from.
+    pub fn awaited_images(&self) -> impl Iterator<Item = &String> {
+        self.pending_files.iter().map(|files| &files.image).chain(&self.seed)
+    }
     /// Returns a plain volume that has no node yet.
     pub fn new(name: String, scope: String, created_at: Time) -> Self {
         Self {
@@ -236,6 +270,8 @@ impl VolumeRecord {
 
             backed_up_at: None,
             retention: None,
+            pending_files: None,
+            grows: false,
         }
     }
 

@@ -197,6 +197,7 @@ fn compute_changes(
 fn command(id: &DeploymentId, group: &GroupId, changes: GroupChanges, force: bool) -> Command {
     Command::ChangeGroup {
         project: None,
+        operation: None,
         deployment_id: id.clone(),
         group: group.clone(),
         groups: changes.groups,

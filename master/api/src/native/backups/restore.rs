@@ -11,7 +11,8 @@ use bramble_core::backup::{RestorePlan, RestoreRequest, plan_restore};
 use bramble_core::command::{BackupChange, Command, RestoredRecord};
 use bramble_core::level::Gate;
 use bramble_core::model::{
-    DataItem, HostDirectory, ItemRecord, ItemState, NodeRole, RestoreRecord, State,
+    DataItem, HostDirectory, ItemRecord, ItemState, LoadedImage, NodeRole, RestoreRecord, State,
+    pinned_reference, qualified_name,
 };
 use bramble_io::backup::BACKUP_BYTES_MAX;
 use bramble_master::backup::FullBackupError;
@@ -195,12 +196,27 @@ async fn commit(
     for record in &mut records {
         // An image whose manifest was not saved has another digest now.
         if let RestoredRecord::Image(name, image) = record {
-            let loaded =
-                images.keys().filter(|(other, _)| other == name).map(|(_, digest)| digest.clone());
-            let loaded: BTreeSet<String> = loaded.collect();
-            if !loaded.is_empty() {
-                image.digests = loaded;
-            }
+            let loaded = |name: &str| {
+                BTreeSet::from_iter(
+                    images
+                        .keys()
+                        .filter(|(other, _)| other == name)
+                        .map(|(_, digest)| digest.clone()),
+                )
+            };
+            image.digests = Some(loaded(name))
+                .filter(|digests| !digests.is_empty())
+                .unwrap_or(image.digests.clone());
+            // A backup has a replaced image only if an app runs it.
+            let current = image
+                .history
+                .pop()
+                .map(|current| LoadedImage { digests: image.digests.clone(), ..current });
+            image.history.retain_mut(|replaced| {
+                replaced.digests = loaded(&qualified_name(&pinned_reference(name, &replaced.id)));
+                !replaced.digests.is_empty()
+            });
+            image.history.extend(current);
         }
     }
     let command = |records, has_all_records| {

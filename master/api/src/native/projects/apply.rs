@@ -1,24 +1,23 @@
 //! Commits a project's plan: its apps, secrets and record change in one command.
 
 use super::contents::{Contents, inherit};
-use super::{checks, group_of};
+use super::request::ProjectRequest;
+use super::{checks, has_only_own_locks, schedules};
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::marathon::apps::replacements;
 use crate::{admission, authorization, change};
-use bramble_core::command::{AppChange, Command, ProjectCommit};
+use bramble_core::command::{AppChange, Command, OperationStart, PlannedJob, ProjectCommit};
 use bramble_core::level::Gate;
 use bramble_core::model::{
-    App, AppId, DeploymentId, GroupId, Instance, ProjectRecord, RevisionCause, State,
-    contents_secret,
+    App, AppId, AppRecord, DeploymentId, GroupId, Instance, JobName, ProjectRecord, RevisionCause,
+    State, contents_secret, project_of_image,
 };
 use bramble_core::state_machine::preview_apps;
 use bramble_master::image_updates::prepare;
 use bramble_master::propose::ProposeError;
-use bramble_protocol::native::{
-    PlannedAction, ProjectPlan, ProjectRequest, Recreate, SOURCE_BYTES_MAX,
-};
-use bramble_protocol::operations as op;
+use bramble_protocol::native::{PlannedAction, ProjectPlan, Recreate, SOURCE_BYTES_MAX};
+
 use bramble_protocol::secret::Secret;
 use bramble_protocol::timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,24 +38,6 @@ pub(super) struct Deployment<'a> {
     pub dry_run: bool,
 }
 
-pub(crate) async fn apply(
-    call: &RequestContext,
-    op: op::ApplyProject,
-    request: ProjectRequest,
-) -> Result<ProjectPlan, ApiError> {
-    let group = &group_of(&op.project);
-    let deployment = Deployment {
-        call,
-        group,
-        request: &request,
-        cause: RevisionCause::Files,
-        restores: None,
-        force: op.force,
-        dry_run: op.dry_run,
-    };
-    deployment.run().await
-}
-
 impl Deployment<'_> {
     pub async fn run(self) -> Result<ProjectPlan, ApiError> {
         let Self { call, group, request, .. } = self;
@@ -72,7 +53,10 @@ impl Deployment<'_> {
         let changed_secrets = self.read_secrets(&current, &mut contents)?;
         let changes = self.changes(&changed_secrets)?;
         let mut commit = store.read(|state| self.draft_commit(state, &record, &changes));
-        let draft = self.command(DeploymentId::new(""), changes.clone(), commit.clone());
+        let jobs = schedules::changes(call, group, request)?;
+        let start = self.operation(&changes, jobs.changed, jobs.removed)?;
+        let draft =
+            self.command(DeploymentId::new(""), changes.clone(), commit.clone(), start.clone());
         authorization::permit(call, &draft)?;
         let offers = call.api().leader_state().offers.current();
         let (outcome, mut plan) = store.read(|state| {
@@ -84,6 +68,23 @@ impl Deployment<'_> {
             let services =
                 Vec::from_iter(untouched.chain(outcome.values().flatten().map(Arc::as_ref)));
             services.iter().for_each(|app| contents.add(app));
+            let scheduled = schedules::services(state, group);
+            let is_removed = |id: &AppId| {
+                start.iter().any(|it| it.removed_jobs.contains(&JobName::of_service(id)))
+            };
+            let kept =
+                current.jobs.iter().filter(|(id, _)| scheduled.contains(id) && !is_removed(id));
+            contents.jobs =
+                kept.chain(&request.jobs).map(|(id, job)| (id.clone(), job.clone())).collect();
+            let of_jobs = state.scheduled_services(group).map(|record| &*record.job.app);
+            let services = Vec::from_iter(
+                services.into_iter().chain(of_jobs).chain(draft.jobs().map(|job| &*job.app)),
+            );
+            let private = services
+                .iter()
+                .flat_map(|app| app.images())
+                .filter(|image| project_of_image(image).is_some());
+            commit.files = start.as_ref().map(|_| private.collect());
             contents.secrets.retain(|name, _| {
                 request.secrets.contains_key(name)
                     || services.iter().any(|app| app.secrets.values().any(|source| source == name))
@@ -91,6 +92,14 @@ impl Deployment<'_> {
             Ok::<_, ApiError>((outcome, plan))
         })?;
         self.choose_source(&current, &mut contents, &mut commit, &mut plan)?;
+        plan.changes.extend(jobs.described);
+        if let Some(files) = &mut commit.files {
+            let copied = contents.source.iter().flat_map(|source| source.local.copied.values());
+            files.extend(copied.filter_map(|copied| copied.image.clone()));
+        }
+        if let Some(restored) = self.restores.and_then(|number| record.revision(number)) {
+            commit.files.clone_from(&restored.files);
+        }
         let changes_apps =
             plan.changes.iter().any(|change| change.action != PlannedAction::Unchanged);
         let repeated = record.revisions.last().filter(|_| contents.is_equivalent_to(&current));
@@ -132,11 +141,38 @@ impl Deployment<'_> {
             }
             self.snapshot_updated(&outcome).await?;
             let id = DeploymentId::new(uuid::Uuid::new_v4().to_string());
-            let committed = change::commit(call, self.command(id.clone(), changes, commit)).await?;
+            let committed =
+                change::commit(call, self.command(id.clone(), changes, commit, start)).await?;
             plan.deployment_id = id.to_string();
             plan.version = timestamp::format(change::started(call.api(), id, &committed).version);
         }
         Ok(plan)
+    }
+
+    /// Returns `None` while a master of the previous release may become the leader.
+    fn operation(
+        self,
+        changes: &[AppChange],
+        jobs: Vec<PlannedJob>,
+        removed_jobs: Vec<JobName>,
+    ) -> Result<Option<OperationStart>, ApiError> {
+        if !self.call.api().store.read(|state| state.supports(Gate::ProjectOperations)) {
+            return if jobs.is_empty() {
+                Ok(None)
+            } else {
+                Err(ApiError::UpgradeFirst("services with a schedule"))
+            };
+        }
+        let kept = changes.iter().filter(|change| !matches!(change, AppChange::Remove(_)));
+        let services = kept.map(|change| change.app_id().clone()).collect();
+        Ok(Some(OperationStart { services, jobs, removed_jobs, ..OperationStart::default() }))
+    }
+
+    pub fn overrides_locks(self) -> bool {
+        let replaces_own = self.cause != RevisionCause::Browser;
+        self.force
+            || (replaces_own
+                && self.call.api().store.read(|state| has_only_own_locks(state, self.group)))
     }
 
     fn command(
@@ -144,14 +180,16 @@ impl Deployment<'_> {
         deployment_id: DeploymentId,
         apps: Vec<AppChange>,
         commit: ProjectCommit,
+        operation: Option<OperationStart>,
     ) -> Command {
         Command::ChangeGroup {
             deployment_id,
             group: self.group.clone(),
             groups: Vec::new(),
             apps,
-            force: self.force,
+            force: self.overrides_locks(),
             replaces: None,
+            operation: operation.map(Box::new),
             project: Some(Box::new(commit)),
         }
     }
@@ -185,7 +223,7 @@ impl Deployment<'_> {
     fn changes(self, changed_secrets: &BTreeSet<String>) -> Result<Vec<AppChange>, ApiError> {
         let ProjectRequest { apps, removed, options, .. } = self.request;
         let mut changes = replacements(self.call, self.call.definition(apps.clone().into()))?;
-        let mut restarts = Vec::new();
+        let (mut restarts, mut removals) = (BTreeSet::new(), Vec::new());
         self.call.api().store.read(|state| {
             for (change, definition) in changes.iter_mut().zip(apps) {
                 let (AppChange::Create(app) | AppChange::Update(app)) = change else { continue };
@@ -200,6 +238,7 @@ impl Deployment<'_> {
                     };
                 }
                 let Some(old) = record.map(|record| &*record.app) else { continue };
+
                 let restarts_anyway = match options.recreate {
                     Recreate::None => {
                         *app = App { instances: app.instances, ..old.clone() };
@@ -208,13 +247,26 @@ impl Deployment<'_> {
                     Recreate::All => true,
                     Recreate::Changed => self.has_outdated_tasks(state, old, changed_secrets),
                 };
-                restarts.extend(
-                    (restarts_anyway && old.instances > 0)
-                        .then(|| AppChange::Restart(old.id.clone())),
-                );
+                restarts.extend((restarts_anyway && old.instances > 0).then(|| old.id.clone()));
             }
+            // A volume gets its new files when the next task starts.
+            let is_updated =
+                |name: &str| self.request.pending_files.get(name).is_some_and(Option::is_some);
+            let running = state
+                .services_of(self.group)
+                .filter(|app| app.instances > 0 && !removed.contains(&app.id));
+            let readers =
+                running.filter(|app| app.named_mounts().any(|mount| is_updated(mount.name)));
+            restarts.extend(readers.map(|app| app.id.clone()));
+            removals.extend(
+                removed
+                    .iter()
+                    .filter(|id| state.apps.contains_key(*id))
+                    .cloned()
+                    .map(AppChange::Remove),
+            );
         });
-        changes.extend(restarts.into_iter().chain(removed.iter().cloned().map(AppChange::Remove)));
+        changes.extend(restarts.into_iter().map(AppChange::Restart).chain(removals));
         Ok(changes)
     }
 
@@ -228,11 +280,11 @@ impl Deployment<'_> {
         let secrets = app.task_secrets();
         let stored_at =
             secrets.iter().filter_map(|secret| Some(state.secrets.get(&secret.source)?.changed_at));
-        let images = app.tagged_images().filter(|_| self.request.options.restart_reloaded);
-        let changed_at = images
-            .filter_map(|image| Some(state.image_names.get(&image)?.since))
-            .chain(stored_at)
-            .max();
+        // A name with a history gives the definition another digest instead.
+        let loaded = app.tagged_images().filter_map(|image| state.image_names.get(&image));
+        let reloaded =
+            loaded.filter(|name| name.history.is_empty() && self.cause == RevisionCause::Files);
+        let changed_at = reloaded.map(|name| name.since).chain(stored_at).max();
         let is_outdated = |instance: &Instance| {
             let started_at = instance.task.as_ref().and_then(|task| task.started_at);
             state.is_current(instance)
@@ -254,12 +306,18 @@ impl Deployment<'_> {
             let (AppChange::Create(app) | AppChange::Update(app)) = change else { return None };
             let name = app.tagged_images().next()?;
             let digest = match restored {
-                Some(revision) => {
-                    &revision.images.get(&app.id).filter(|image| image.name == name)?.digest
-                }
+                Some(revision) => state.digest_in(revision, &app.id, &name)?,
                 None => self.planned_digest(state, &app.id, &name)?,
             };
-            Some((app.id.clone(), digest.to_string()))
+            // A definition without a digest runs the image that was loaded at its time. Adding one would restart it.
+            let is_implied =
+                state.apps.get(&app.id).is_some_and(|AppRecord { app: old, .. }| {
+                    state.image_names.contains_key(&name)
+                        && !old.image_digests.contains_key(&name)
+                        && state.recorded_digest(old, &name) == Some(digest)
+                        && (state.pulled_digest(&name) == Some(digest) || old.has_config_of(app))
+                });
+            (!is_implied).then(|| (app.id.clone(), digest.to_string()))
         };
         let recreated = match request.options.recreate {
             Recreate::All if state.supports(Gate::RetainedLayers) => {
@@ -280,6 +338,7 @@ impl Deployment<'_> {
             accepted_writers: (!request.options.unchecked)
                 .then(|| request.accepted_writers.clone()),
             secrets: request.secrets.keys().map(|name| (name.clone(), None)).collect(),
+            pending_files: request.pending_files.clone(),
             ..ProjectCommit::default()
         }
     }

@@ -2,6 +2,7 @@
 
 use crate::call::RequestContext;
 use crate::error::ApiError;
+use bramble_compose::ScheduledService;
 use bramble_core::model::{App, AppId, GroupId, ProjectSpec, Revision, contents_secret};
 use bramble_core::stored_text::normalize_spaces;
 use bramble_protocol::native::{LocalFiles, ProjectSource};
@@ -23,6 +24,8 @@ pub(super) struct Contents {
     pub spec: ProjectSpec,
     /// The definitions of all services, without their versions and counts.
     pub apps: BTreeMap<AppId, Value>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub jobs: BTreeMap<AppId, ScheduledService>,
     pub instances: BTreeMap<AppId, u32>,
     pub secrets: BTreeMap<String, Vec<u8>>,
     /// False if a release up to 0.4.0 has stored the source.
@@ -94,7 +97,10 @@ impl Contents {
 
     /// Scaling makes no revision.
     pub fn is_equivalent_to(&self, other: &Self) -> bool {
-        self.source == other.source && self.apps == other.apps && self.secrets == other.secrets
+        self.source == other.source
+            && self.apps == other.apps
+            && self.jobs == other.jobs
+            && self.secrets == other.secrets
     }
 }
 
@@ -106,4 +112,5 @@ pub(super) fn inherit(local: &mut LocalFiles, earlier: LocalFiles) {
     }
     add_missing(&mut local.sent, earlier.sent);
     add_missing(&mut local.built, earlier.built);
+    add_missing(&mut local.copied, earlier.copied);
 }

@@ -2,6 +2,7 @@
 
 use super::apply::Deployment;
 use super::contents::Contents;
+use super::request::ProjectRequest;
 use super::{checks, group_of};
 use crate::authorization;
 use crate::call::RequestContext;
@@ -13,9 +14,7 @@ use bramble_compose::{
 };
 use bramble_core::model::{AppId, GroupId, LocalPaths, RevisionCause, docker_project_name};
 use bramble_protocol::native::ProjectPlan;
-use bramble_protocol::native::{
-    ProjectRequest, ProjectSource, SOURCE_BYTES_MAX, SourceEdit, StoredSource,
-};
+use bramble_protocol::native::{ProjectSource, SOURCE_BYTES_MAX, SourceEdit, StoredSource};
 use bramble_protocol::operations as op;
 use std::sync::Arc;
 
@@ -29,7 +28,7 @@ pub(crate) fn source(
     stored(call, &group_of(&op.project), op.revision)
 }
 
-fn stored(
+pub(super) fn stored(
     call: &RequestContext,
     group: &GroupId,
     number: Option<u64>,
@@ -44,7 +43,14 @@ fn stored(
     });
     let revision = number.map_or(record.revisions.last(), |number| record.revision(number));
     let mut source = Contents::load(call, group, revision)?.and_then(|contents| contents.source);
-    // A restore may have given the bound paths to a node with another name.
+    source.iter_mut().for_each(|source| follow_binding(call, group, source));
+    Ok(StoredSource { basis, source })
+}
+
+/// A restore may have given the bound paths to a node with another name.
+pub(super) fn follow_binding(call: &RequestContext, group: &GroupId, source: &mut ProjectSource) {
+    let store = &call.api().store;
+    let record = store.read(|state| state.projects.get(group).cloned().unwrap_or_default());
     let bound = store.read(|state| {
         state
             .services_of(group)
@@ -54,7 +60,7 @@ fn stored(
             .value
             .clone()
     });
-    if let Some(binding) = source.as_mut().and_then(|source| source.local.binding.as_mut()) {
+    if let Some(binding) = &mut source.local.binding {
         let pins = record.spec.services.values().flat_map(|service| &service.pin);
         let pin =
             pins.max_by_key(|pin| (**pin == binding.node, record.spec.home.as_ref() == Some(pin)));
@@ -62,7 +68,6 @@ fn stored(
             binding.node.clone_from(node);
         }
     }
-    Ok(StoredSource { basis, source })
 }
 
 pub(crate) async fn edit(
@@ -128,11 +133,14 @@ pub(crate) async fn edit(
         }
     };
     let mut cluster = Arc::new(cluster);
-    let planned = planning::complete(call, &mut cluster, op.dry_run, planner, |error| {
+    let mut planned = planning::complete(call, &mut cluster, op.dry_run, planner, |error| {
         located(error, &source)
     })
     .await?;
-    let request = planned.request(&identity, &cluster).map_err(|error| located(error, &source))?;
+    super::protect::complete_plan(call, &mut planned)?;
+    let mut request = ProjectRequest::of_plan(&planned, &identity, &cluster)
+        .map_err(|error| located(error, &source))?;
+    request.removed.extend(call.api().store.read(|state| request.unscheduled(state, group)));
     let request = &ProjectRequest { basis: edit.basis, source: Some(source.clone()), ..request };
     let deployment = Deployment {
         call,
@@ -147,12 +155,8 @@ pub(crate) async fn edit(
     let mut plan = deployment.run().await.map_err(|error| of_service(error, request, &source))?;
     if !op.dry_run {
         for (name, volume) in &planned.resources.volumes {
-            match volume.request(name, Some(&identity)) {
-                Some(settings) if volume.exists => {
-                    drop(volumes::update(call, name, settings).await?)
-                }
-                Some(settings) => drop(volumes::create(call, settings).await?),
-                None => {}
+            if let Some(settings) = volume.request(name, Some(&identity)) {
+                volumes::apply(call, name, volume.exists, settings, 0).await?;
             }
         }
         plan = Deployment { dry_run: false, ..deployment }.run().await?;

@@ -3,13 +3,23 @@
 mod apply;
 mod checks;
 mod contents;
+mod control;
 mod edit;
 pub(crate) mod images;
+mod local_files;
+mod protect;
+mod request;
 mod rollback;
+mod schedules;
+mod selection;
+mod up;
 
-pub(crate) use apply::apply;
+pub(crate) use control::control;
 pub(crate) use edit::{edit, source};
+pub(crate) use protect::protect;
 pub(crate) use rollback::roll_back;
+pub(crate) use selection::find;
+pub(crate) use up::up;
 
 use super::agents;
 use crate::call::RequestContext;
@@ -18,7 +28,7 @@ use crate::error::ApiError;
 use bramble_compose::project_id;
 use bramble_core::command::{Command, ProjectChange};
 use bramble_core::model::ProjectSpec;
-use bramble_core::model::{GroupId, Revision, State};
+use bramble_core::model::{GroupId, ProjectRecord, Revision, State};
 use bramble_core::state_machine::{inherited_defaults, local_paths_of};
 use bramble_protocol::native::{ProjectPatch, ProjectView, Projects, RevisionView};
 use bramble_protocol::timestamp;
@@ -33,27 +43,37 @@ fn name_of(group: &GroupId) -> &str {
     group.as_str().trim_start_matches('/')
 }
 
-pub(super) fn views(state: &State) -> Projects {
+/// Returns whether the deployments in progress that affect a project affect nothing else. A command of the project
+/// replaces those.
+fn has_only_own_locks(state: &State, group: &GroupId) -> bool {
+    let deployments = state.services_of(group).flat_map(|app| state.deployments_touching(&app.id));
+    deployments
+        .flat_map(|deployment| deployment.affected())
+        .all(|id| id.as_str().starts_with(&group.prefix()))
+}
+
+fn view(state: &State, id: &GroupId, record: &ProjectRecord) -> ProjectView {
     let revision = |revision: &Revision| RevisionView {
         number: revision.number,
         at: timestamp::format(revision.at),
         cause: revision.cause,
-        user: revision.user.clone(),
+        user: state.user_of(id, revision).cloned(),
         edited: revision.is_edited,
         rolled_back: revision.is_undone,
     };
-    let projects = state.projects.iter().map(|(id, record)| {
-        (
-            name_of(id).into(),
-            ProjectView {
-                spec: ProjectSpec {
-                    local_paths: local_paths_of(state, id, &record.spec),
-                    ..record.spec.clone()
-                },
-                revisions: record.revisions.iter().map(revision).collect(),
-            },
-        )
-    });
+    ProjectView {
+        spec: ProjectSpec {
+            local_paths: local_paths_of(state, id, &record.spec),
+            ..record.spec.clone()
+        },
+        revisions: record.revisions.iter().map(revision).collect(),
+        failure: state.last_failure_of(id).map(ToString::to_string),
+    }
+}
+
+pub(super) fn views(state: &State) -> Projects {
+    let projects =
+        state.projects.iter().map(|(id, record)| (name_of(id).into(), view(state, id, record)));
     let parents = state
         .apps
         .keys()
@@ -90,13 +110,19 @@ pub(crate) async fn patch(
         },
         ProjectPatch::ReleaseImages(apps) => ProjectChange::ReleaseImages(apps),
         ProjectPatch::Unbind {} => ProjectChange::Unbind,
-        ProjectPatch::RemoveSecrets {} => ProjectChange::RemoveSecrets,
     };
     commit(call, name, change).await
 }
 
 pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<(), ApiError> {
-    commit(call, name, ProjectChange::Remove).await
+    commit(call, name, ProjectChange::Remove).await?;
+    let unused = call.api().store.read(|state| {
+        Vec::from_iter(state.unused_images_of(&group_of(name), false).into_iter().cloned())
+    });
+    if let Err(error) = call.api().leader()?.remove_images(unused).await {
+        tracing::warn!(%error, "failed to remove the files of a project");
+    }
+    Ok(())
 }
 
 async fn commit(call: &RequestContext, name: &str, change: ProjectChange) -> Result<(), ApiError> {

@@ -2,21 +2,27 @@
 
 use super::apply::Deployment;
 use super::contents::Contents;
-use super::{group_of, name_of};
+use super::local_files::RETAINED_BYTES_MAX;
+use super::request::ProjectRequest;
+use super::{group_of, name_of, schedules};
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use bramble_compose::{follow_replaced_node, keep_persistent_volumes, was_rebuilt, writes_data_of};
+use bramble_compose::{
+    follow_replaced_node, keep_persistent_volumes, mounts_volume, was_rebuilt, writes_data_of,
+};
 use bramble_core::command::{ProjectRejection, Rejection};
 use bramble_core::model::{
-    AppId, GroupId, ProjectRecord, ProjectSpec, Revision, RevisionCause, State,
+    AppId, GroupId, OnConflict, PendingFiles, ProjectRecord, ProjectSpec, Revision, RevisionCause,
+    State, Time, qualified_name,
 };
 use bramble_core::remedy::{Operation, Remedy};
 use bramble_master::propose::ProposeError;
+use bramble_protocol::native::CopiedFiles;
 use bramble_protocol::native::ProjectPlan;
-use bramble_protocol::native::ProjectRequest;
 use bramble_protocol::operations as op;
 use bramble_protocol::rest::app::canonical;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 pub(crate) async fn roll_back(
     call: &RequestContext,
@@ -47,15 +53,12 @@ pub(crate) async fn roll_back(
         )));
     }
     let latest = Contents::load(call, group, record.revisions.last())?.unwrap_or_default();
-    let is_gone = |(id, app): &(&AppId, &Value)| {
-        latest.apps.get(*id).is_some_and(|latest| was_rebuilt(app, latest))
-    };
-    if let Some((app, _)) = contents.apps.iter().find(is_gone) {
+    if let Some(app) = store.read(|state| lost_image(state, target, &contents, &latest)) {
         return Err(ApiError::Project(format!(
-            "a later build has replaced the image of {app}. Nothing was changed. Build the earlier source again, \
-             and give each build its own tag in `image` to make rollbacks possible"
+            "later builds or loads have replaced the image of {app}. Nothing was changed. Build the earlier source again"
         )));
     }
+    let (pending_files, warnings) = store.read(|state| earlier_files(state, &contents, &latest))?;
     if !op.allow_volumes
         && let Some(app) = store.read(|state| migrated_app(state, group, latest, target, &contents))
     {
@@ -63,8 +66,11 @@ pub(crate) async fn roll_back(
             "{app} has writable volumes, and its current image may have migrated their data. Nothing was changed. To roll back anyway, add --allow-volumes"
         )));
     }
-    let mut request =
-        ProjectRequest { basis, ..store.read(|state| request(state, group, &record, contents)) };
+    let mut request = ProjectRequest {
+        basis,
+        pending_files,
+        ..store.read(|state| request(state, group, &record, contents))
+    };
     request.options.unchecked = op.unchecked;
     let deployment = Deployment {
         call,
@@ -77,7 +83,73 @@ pub(crate) async fn roll_back(
     };
     let mut plan = deployment.run().await?;
     plan.notes.push(format!("the project returns to revision {}", target.number));
+    plan.warnings.extend(warnings);
     Ok(plan)
+}
+
+/// Finds a service whose image was loaded under a name that has had too many others since.
+fn lost_image(
+    state: &State,
+    target: &Revision,
+    contents: &Contents,
+    latest: &Contents,
+) -> Option<AppId> {
+    let is_lost = |(id, app): &(&AppId, &Value)| {
+        let name = qualified_name(app["container"]["docker"]["image"].as_str().unwrap_or_default());
+        let Some(loaded) = state.image_names.get(&name) else { return false };
+        let is_rebuilt = latest.apps.get(*id).is_some_and(|latest| was_rebuilt(app, latest));
+        match state.digest_in(target, id, &name) {
+            Some(digest) if target.images.contains_key(*id) => {
+                !loaded.history.is_empty() && loaded.find(digest).is_none()
+            }
+            digest => is_rebuilt && digest == state.pulled_digest(&name),
+        }
+    };
+    contents.apps.iter().find(is_lost).map(|(id, _)| id.clone())
+}
+
+type FileUpdates = BTreeMap<String, Option<PendingFiles>>;
+
+/// Returns the updates that give the volumes the files of the earlier revision, and a warning for each path that it
+/// has no record of.
+fn earlier_files(
+    state: &State,
+    contents: &Contents,
+    latest: &Contents,
+) -> Result<(FileUpdates, Vec<String>), ApiError> {
+    let (mut updates, mut warnings) = (FileUpdates::new(), Vec::new());
+    let earlier = contents.source.as_ref().map(|source| &source.local.copied);
+    for (name, current) in latest.source.iter().flat_map(|source| &source.local.copied) {
+        let path = &current.path;
+        match earlier.and_then(|copied| copied.get(name)) {
+            Some(files) if files.list_id == current.list_id => {}
+            Some(CopiedFiles { image: Some(image), list_id, .. })
+                if state.image_names.contains_key(image) =>
+            {
+                let files = PendingFiles {
+                    image: image.clone(),
+                    list_id: list_id.clone(),
+                    on_conflict: OnConflict::Keep,
+                    since: Time(0),
+                };
+                updates.insert(name.clone(), Some(files));
+            }
+            Some(_) => {
+                return Err(ApiError::Project(format!(
+                    "the cluster does not have the earlier files of {path}, which it retains only up to {} MiB. Nothing \
+                     was changed. Deploy that revision from its files",
+                    RETAINED_BYTES_MAX >> 20
+                )));
+            }
+            None if contents.apps.values().any(|app| mounts_volume(app, name)) => {
+                warnings.push(format!(
+                    "{path} keeps its current files, because that revision has no record of them"
+                ));
+            }
+            None => {}
+        }
+    }
+    Ok((updates, warnings))
 }
 
 /// Finds a service whose data would get another image than the one that wrote it last. The service may be down,
@@ -145,8 +217,13 @@ fn request(
         .services_of(group)
         .map(|app| &app.id)
         .filter(|id| !contents.apps.contains_key(*id) && record.spec.services.contains_key(*id));
+    let scheduled = schedules::services(state, group).into_iter();
     ProjectRequest {
-        removed: added.cloned().collect(),
+        removed: added
+            .cloned()
+            .chain(scheduled.filter(|id| !contents.jobs.contains_key(id)))
+            .collect(),
+        jobs: contents.jobs,
         spec: ProjectSpec { services: contents.spec.services, ..record.spec.clone() },
         apps: contents.apps.into_values().collect(),
         secrets: contents.secrets.into_iter().map(|(name, value)| (name, Some(value))).collect(),

@@ -17,10 +17,10 @@ use bramble_core::model::{
 use bramble_core::remedy::{Operation, Remedy};
 use bramble_core::volumes::{copies, report_of, snapshot_holder};
 use bramble_master::streams::AgentStream;
-use bramble_net::{end_data, read_chunked, write_chunked, write_data};
+use bramble_net::{end_data, write_data};
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::native::SnapshotView;
-use bramble_protocol::native::{VolumeAction, VolumeFiles, VolumeView};
+use bramble_protocol::native::{VolumeAction, VolumeView};
 use bramble_protocol::operations::content::Tar;
 use bramble_protocol::timestamp;
 use bramble_protocol::volume::VolumeRequest;
@@ -164,11 +164,6 @@ impl<'a> Target<'a> {
         open(self.call.api(), node, StreamRequest::Volume { id: self.id.clone(), request }).await
     }
 
-    async fn open_files(&self, request: VolumeRequest) -> Result<AgentStream, ApiError> {
-        let owner = self.owner()?;
-        self.open(owner, request).await
-    }
-
     /// Returns an archive. An error before its first byte is returned here, and a later one ends
     /// the stream.
     async fn archive(
@@ -234,46 +229,6 @@ pub(crate) async fn import(
     let snapshot =
         target.upload(body.into_data_stream().map_err(|_| ApiError::BodyTruncated)).await?;
     target.begin_rollback(snapshot).await
-}
-
-pub(crate) async fn inspect_files(
-    call: &RequestContext,
-    name: &str,
-    body: Body,
-) -> Result<VolumeFiles, ApiError> {
-    let (paths, target): (Vec<String>, _) = (parse(call, body).await?, Target::find(call, name)?);
-    let mut stream = target.open_files(VolumeRequest::InspectFiles).await?;
-    let _failure_ends_the_response = write_chunked(&mut stream.send, &paths).await;
-    let found: Option<Result<VolumeFiles, String>> =
-        read_chunked(&mut stream.receive).await.ok().flatten();
-    let found = found.unwrap_or_else(|| Err("the connection to the node was lost".into()));
-    found.map_err(ApiError::Volume)
-}
-
-/// `PUT volumes/{volume}/files?pause=`. The apps keep running until the node has the whole archive.
-pub(crate) async fn update_files(
-    call: &RequestContext,
-    name: &str,
-    body: Body,
-    pauses_apps: bool,
-) -> Result<VolumeView, ApiError> {
-    let (target, leader) = (Target::find(call, name)?, call.api().leader()?);
-    target.volume.check_idle().map_err(rejected)?;
-    let _permit = stream_permit(&call.shared)?;
-    let mut stream = target.open_files(VolumeRequest::UpdateFiles).await?;
-    let is_sent =
-        send_archive(&mut stream, body.into_data_stream().map_err(|_| ApiError::BodyTruncated))
-            .await?;
-    let mut pause = None;
-    if is_sent && pauses_apps {
-        pause = Some(leader.pause(&target.id).await?);
-    }
-    let _stopped = end_data(&mut stream.send).await;
-    stream.outcome().await.map_err(volume_failure)?;
-    if let Some(pause) = pause {
-        pause.end().await;
-    }
-    view_of(call, &target.id)
 }
 
 /// `POST volumes/{volume}/rollback`. A snapshot on another node is copied to the owner first.

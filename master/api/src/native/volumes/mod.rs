@@ -8,12 +8,11 @@ mod settings;
 mod views;
 
 pub(crate) use data::{
-    export, import, inspect_files, prepare_import, remove_snapshot, roll_back, take_snapshot,
-    update_files, upload,
+    export, import, prepare_import, remove_snapshot, roll_back, take_snapshot, upload,
 };
 pub(crate) use ownership::{cancel, fail_over, move_to, take_from};
 pub(crate) use rejoin::require_lost_disk;
-pub(crate) use settings::{create, remove, update};
+pub(crate) use settings::{apply, create, remove, size_to_replicate, update};
 pub(crate) use views::{recorded, views};
 
 use super::{invalid, parse};
@@ -22,8 +21,9 @@ use crate::change;
 use crate::error::ApiError;
 use crate::limits::AGENT_CONNECT_TIMEOUT;
 use bramble_core::command::{Command, VolumeChange};
-use bramble_core::model::{VolumeId, VolumeRecord};
+use bramble_core::model::{AppId, VolumeId, VolumeRecord};
 use bramble_protocol::native::{VolumeState, VolumeView};
+use std::collections::BTreeSet;
 
 /// Gives the first agent of a new cluster time to register, because a node serves its API before
 /// its own agent has a session.
@@ -83,6 +83,18 @@ fn find_to_change(call: &RequestContext, name: &str) -> Result<(VolumeId, Volume
 async fn commit(call: &RequestContext, change: VolumeChange) -> Result<(), ApiError> {
     tracing::info!(?change, "changing a volume");
     change::commit(call, Command::ChangeVolume(change)).await.map(drop)
+}
+
+/// Returns the problems of the volumes that these apps mount, such as an automatic failover that is not possible.
+pub(super) fn problems_of(call: &RequestContext, apps: &BTreeSet<AppId>) -> Vec<String> {
+    let is_mounted =
+        |view: &VolumeView| view.users.iter().any(|user| apps.contains(&AppId::new(user)));
+    let describe = |view: VolumeView| {
+        Vec::from_iter(
+            view.problems.iter().map(|it| format!("volume {}: {it}", view.display_name())),
+        )
+    };
+    views::recorded(call, None).into_values().filter(is_mounted).flat_map(describe).collect()
 }
 
 pub(super) fn view_of(call: &RequestContext, id: &VolumeId) -> Result<VolumeView, ApiError> {

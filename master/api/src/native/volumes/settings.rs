@@ -9,8 +9,8 @@ use crate::native::agents;
 use bramble_core::command::{Command, NewVolume, Rejection, VolumeChange};
 use bramble_core::level::Gate;
 use bramble_core::model::{
-    AgentId, BYTES_PER_MIB, REPLICATED_BYTES_MIN, Replication, ReplicationOptions, State, VolumeId,
-    volume_name_error,
+    AgentId, BYTES_PER_MIB, OperationKind, REPLICATED_BYTES_MIN, Replication, ReplicationOptions,
+    State, VolumeFormat, VolumeId, VolumeRecord, starting_size, volume_name_error,
 };
 use bramble_core::units::{parse_duration, parse_size};
 use bramble_core::validate::id_violations;
@@ -21,6 +21,58 @@ use bramble_protocol::native::{VolumeSettings, VolumeState};
 
 /// Maximum size of a volume's label keys and values together, and of its seed's name.
 const LABEL_BYTES_MAX: usize = 4096;
+
+/// Returns the size that a volume has once it is replicated without a new one.
+pub(crate) fn size_to_replicate(volume: &VolumeRecord, used_bytes: u64) -> u64 {
+    if lacks_size(volume) { starting_size(used_bytes) } else { volume.size_bytes }
+}
+
+/// An anonymous volume of a container has a nominal size, which does not limit it.
+fn lacks_size(volume: &VolumeRecord) -> bool {
+    volume.format == VolumeFormat::Directory && volume.size_bytes < REPLICATED_BYTES_MIN
+}
+
+/// Returns the size that a volume needs to be replicated, if neither it nor the request has one.
+async fn automatic_size(
+    call: &RequestContext,
+    settings: &VolumeSettings,
+    source: Option<&str>,
+    seed_bytes: u64,
+) -> Result<Option<u64>, ApiError> {
+    let replicates = settings.copies.is_some()
+        || settings.interval.is_some()
+        || settings.failover.is_some()
+        || settings.failover_after.is_some();
+    let has_size = source
+        .is_some_and(|name| find(call, name).ok().is_none_or(|(_, volume)| !lacks_size(&volume)));
+    if !replicates || has_size || settings.size.is_some() {
+        return Ok(None);
+    }
+    if !call.api().store.read(|state| state.supports(Gate::ProjectOperations)) {
+        return Err(ApiError::UpgradeFirst("replicated volumes without a size"));
+    }
+    let used_bytes = match source {
+        Some(name) => measured(call, name).await?.used_bytes,
+        None => None,
+    };
+    Ok(Some(starting_size(used_bytes.unwrap_or(seed_bytes))))
+}
+
+/// Creates or changes a project's volume. Returns whether it is being converted for replication.
+pub(crate) async fn apply(
+    call: &RequestContext,
+    name: &str,
+    exists: bool,
+    settings: VolumeSettings,
+    seed_bytes: u64,
+) -> Result<bool, ApiError> {
+    let view = if exists {
+        update(call, name, settings).await?
+    } else {
+        create_for(call, settings, seed_bytes).await?
+    };
+    Ok(view.operation.is_some_and(|operation| operation.kind == OperationKind::Convert.name()))
+}
 
 /// Returns the size and replication that result from `settings`.
 fn merged(
@@ -82,6 +134,14 @@ pub(crate) async fn create(
     call: &RequestContext,
     settings: VolumeSettings,
 ) -> Result<VolumeView, ApiError> {
+    create_for(call, settings, 0).await
+}
+
+async fn create_for(
+    call: &RequestContext,
+    settings: VolumeSettings,
+    seed_bytes: u64,
+) -> Result<VolumeView, ApiError> {
     let name = settings.name.clone().unwrap_or_default();
     volume_name_error(&name).map_or(Ok(()), |error| Err(invalid("name", error)))?;
     let label_bytes: usize =
@@ -99,6 +159,7 @@ pub(crate) async fn create(
     if settings.node.is_some() {
         super::wait_for_first_agent(call).await;
     }
+    let automatic = automatic_size(call, &settings, settings.from.as_deref(), seed_bytes).await?;
     let new = call.api().store.read(|state| {
         let source = settings.from.as_deref().map(|from| match state.find_volume(from) {
             Some((id, volume)) => Ok((id.clone(), None, (volume.size_bytes, volume.replication))),
@@ -115,7 +176,8 @@ pub(crate) async fn create(
         });
         let source = source.transpose()?;
         let current = source.as_ref().map(|(_, _, current)| *current).unwrap_or_default();
-        let (size_bytes, replication) = merged(&settings, current)?;
+        let (size_bytes, replication) =
+            merged(&settings, (automatic.unwrap_or(current.0), current.1))?;
         replication.map(|_| check_btrfs(state)).transpose()?;
         let node = settings.node.as_deref().map(|node| agents::find(state, node)).transpose()?;
         Ok::<_, ApiError>(NewVolume {
@@ -136,7 +198,11 @@ pub(crate) async fn create(
         Some(id) => commit_with_size(call, &id, size_bytes, change).await?,
         None => commit(call, change).await?,
     }
-    view_of(call, &find(call, &name)?.0)
+    let id = find(call, &name)?.0;
+    if automatic.is_some() {
+        commit(call, VolumeChange::SetGrowth { id: id.clone(), grows: true }).await?;
+    }
+    view_of(call, &id)
 }
 
 pub(crate) async fn update(
@@ -158,11 +224,20 @@ pub(crate) async fn update(
         return Err(invalid(field, "cannot be changed"));
     }
     let (id, volume) = find_to_change(call, name)?;
-    let (size_bytes, replication) = merged(&settings, (volume.size_bytes, volume.replication))?;
+    let automatic = automatic_size(call, &settings, Some(name), 0).await?;
+    let (size_bytes, replication) =
+        merged(&settings, (automatic.unwrap_or(volume.size_bytes), volume.replication))?;
+    // The growth is set first, so that an interruption leaves no limit that nobody has chosen.
+    if automatic.is_some() {
+        commit(call, VolumeChange::SetGrowth { id: id.clone(), grows: true }).await?;
+    }
     if (size_bytes, replication) != (volume.size_bytes, volume.replication) {
         replication.map(|_| call.api().store.read(check_btrfs)).transpose()?;
         let change = VolumeChange::Update { id: id.clone(), size_bytes, replication };
         commit_with_size(call, &id, size_bytes, change).await?;
+    }
+    if volume.grows && settings.size.is_some() {
+        commit(call, VolumeChange::SetGrowth { id: id.clone(), grows: false }).await?;
     }
     view_of(call, &id)
 }

@@ -1,0 +1,508 @@
+//! Compares a project's local paths with their images, volumes and bound directories, and decides what is sent.
+
+use crate::call::RequestContext;
+use crate::error::ApiError;
+use crate::failures::volume_failure;
+use crate::native::{all_images, invalid, open};
+use bramble_compose::{Cluster, Identity, Plan, PlannedVolume, Source};
+use bramble_core::level::Gate;
+use bramble_core::model::{
+    AgentId, FILE_VOLUME_ENTRY, FILES_REPOSITORY, OnConflict, PendingFiles, Time,
+    VOLUME_LABEL_LOCAL_PATH, VolumeId, VolumeRecord,
+};
+use bramble_core::units::format_size;
+use bramble_io::file_list::{DIRECTORY, compare, differing, list_id};
+use bramble_net::{read_chunked, write_chunked};
+use bramble_protocol::message::StreamRequest;
+use bramble_protocol::native::{
+    CopiedFiles, FileList, FilesBase, FilesSource, HashedFiles, ImageView, LocalFiles, PathKind,
+    UpRequest, Upload, VolumeFiles,
+};
+use bramble_protocol::volume::VolumeRequest;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum size of a copied path whose files each revision retains for a rollback.
+pub(super) const RETAINED_BYTES_MAX: u64 = 64 << 20;
+/// Maximum number of paths in a message.
+const PATHS_SHOWN_MAX: usize = 20;
+/// Ends the tag of an image that may have two layers, which cannot fill a new volume.
+const LAYERED: &str = "-layered";
+
+pub(super) struct Files<'a> {
+    pub call: &'a RequestContext,
+    pub identity: &'a Identity,
+    pub request: &'a UpRequest,
+    /// The files of the current revision.
+    pub previous: Option<&'a LocalFiles>,
+    /// Whether the paths are bound on a node other than the client's.
+    pub is_remote: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Sent {
+    /// The lists that the client must compare its files with. The other fields are incomplete until it has.
+    pub differences: Vec<(FilesSource, FileList)>,
+    pub uploads: Vec<Upload>,
+    /// The images with which new volumes start, and their sizes. This and the next two maps are by volume name.
+    pub seeds: BTreeMap<String, (String, u64)>,
+    pub copied: BTreeMap<String, CopiedFiles>,
+    pub pending: BTreeMap<String, Option<PendingFiles>>,
+    pub warnings: Vec<String>,
+    /// The volumes that need only a new list.
+    lists: Vec<(AgentId, VolumeId, FileList)>,
+    descriptions: BTreeSet<String>,
+    images: Vec<ImageView>,
+}
+
+impl Sent {
+    /// Returns the notes of a dry run.
+    pub fn describe(&self) -> impl Iterator<Item = String> {
+        self.descriptions.iter().map(|what| format!("the deployment sends {what}"))
+    }
+
+    fn holder(&self, image: &str) -> Option<AgentId> {
+        Some(AgentId::new(self.images.iter().find(|view| view.reference == image)?.agents.first()?))
+    }
+}
+
+fn mounted_source(source: &Source) -> FilesSource {
+    match source {
+        Source::Path(path) => FilesSource::Mounted(path.clone()),
+        Source::Text(text) => FilesSource::Text(text.clone()),
+    }
+}
+
+fn copied_paths(plan: &Plan) -> impl Iterator<Item = (&String, &PlannedVolume, &String)> {
+    let volumes = plan.resources.volumes.iter().filter(|(_, volume)| volume.from.is_none());
+    volumes.filter_map(|(name, volume)| Some((name, volume, volume.seed.as_ref()?)))
+}
+
+impl Files<'_> {
+    fn supplied(&self, source: &FilesSource) -> Option<&HashedFiles> {
+        self.request.supplied.files.iter().find(|files| files.source == *source)
+    }
+
+    fn hashed(&self, source: &FilesSource) -> Result<&HashedFiles, ApiError> {
+        let is_hash =
+            |text: &str| text.len() <= 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let hashed =
+            self.supplied(source).filter(|files| is_hash(&files.tag) && is_hash(&files.list_id));
+        hashed.ok_or_else(|| invalid("supplied/files", "each path needs hexadecimal hashes"))
+    }
+
+    pub fn unhashed(&self, draft: &Plan) -> Vec<FilesSource> {
+        let mounted = draft.resources.files.iter().map(|files| mounted_source(&files.source));
+        let copied = copied_paths(draft).map(|(_, _, path)| FilesSource::Copied(path.clone()));
+        let all = BTreeSet::from_iter(mounted.chain(copied));
+        all.into_iter().filter(|source| self.supplied(source).is_none()).collect()
+    }
+
+    /// Returns the images of the files that tasks mount, for [`LocalFiles::sent`].
+    pub fn mounted(&self, draft: &Plan) -> Result<BTreeMap<String, String>, ApiError> {
+        let image = |source: &Source| {
+            let tag = &self.hashed(&mounted_source(source))?.tag;
+            Ok((source.key(), format!("{FILES_REPOSITORY}/{}:{tag}", self.identity.group)))
+        };
+        draft.resources.files.iter().map(|files| image(&files.source)).collect()
+    }
+
+    fn has_operations(&self) -> bool {
+        self.call.api().store.read(|state| state.supports(Gate::ProjectOperations))
+    }
+
+    /// # Errors
+    /// A file has changed on both sides, or differs from the one that is bound.
+    pub async fn compare(&self, plan: &Plan, cluster: &Cluster) -> Result<Sent, ApiError> {
+        let mut sent = Sent::default();
+        if !self.request.supplied.files.is_empty() {
+            sent.images = all_images(self.call).await;
+            self.call.api().store.read(|state| {
+                sent.images.retain(|it| state.image_names.contains_key(&it.reference))
+            });
+        }
+        let local = &cluster.storage.local;
+        for source in BTreeSet::from_iter(plan.resources.files.iter().map(|files| &files.source)) {
+            let (key, files) = (source.key(), mounted_source(source));
+            let Some(image) = local.sent.get(&key).filter(|image| sent.holder(image).is_none())
+            else {
+                continue;
+            };
+            let is_written =
+                plan.resources.files.iter().any(|it| it.source == *source && !it.read_only);
+            let earlier = self.previous.and_then(|previous| previous.sent.get(&key));
+            let base = if is_written { None } else { self.base(&sent, earlier).await };
+            let hashed = self.hashed(&files)?;
+            let what = if let Source::Path(path) = source { path } else { "a config" };
+            sent.descriptions.insert(format!("{what} ({})", format_size(hashed.bytes)));
+            self.upload(&mut sent, hashed, image, base)?;
+        }
+        for (name, volume, path) in copied_paths(plan) {
+            let hashed = self.hashed(&FilesSource::Copied(path.clone()))?;
+            let record =
+                self.call.api().store.read(|state| {
+                    state.volume_named(name).map(|(id, it)| (id.clone(), it.clone()))
+                });
+            match record.filter(|_| volume.exists) {
+                Some((id, record)) => {
+                    crate::authorization::permit_scope(self.call, &record.scope)?;
+                    let update = Update { files: self, id, volume: record, path, hashed };
+                    update.plan(&mut sent, self.identity.has_moved(cluster)).await?;
+                }
+                None => {
+                    let image = self.copy_image(&hashed.tag);
+                    sent.descriptions.insert(format!("{path} ({})", format_size(hashed.bytes)));
+                    self.upload(&mut sent, hashed, &image, None)?;
+                    sent.copied.insert(name.clone(), copied(path, hashed, &image));
+                    sent.seeds.insert(name.clone(), (image, hashed.bytes));
+                }
+            }
+        }
+        if self.is_remote {
+            self.compare_bound(plan, local, &mut sent).await?;
+        }
+        Ok(sent)
+    }
+
+    fn copy_image(&self, tag: &str) -> String {
+        format!("{FILES_REPOSITORY}/{}/initial:{tag}", self.identity.group)
+    }
+
+    fn upload(
+        &self,
+        sent: &mut Sent,
+        hashed: &HashedFiles,
+        image: &str,
+        base: Option<FilesBase>,
+    ) -> Result<(), ApiError> {
+        if sent.holder(image).is_some() || sent.uploads.iter().any(|upload| upload.image == image) {
+            return Ok(());
+        }
+        if hashed.is_uploaded {
+            return Err(ApiError::Project(format!(
+                "no connected node has kept {image}. Nothing was changed. Try again"
+            )));
+        }
+        sent.uploads.push(Upload { source: hashed.source.clone(), image: image.into(), base });
+        Ok(())
+    }
+
+    /// Returns the lowest layer of an earlier image, on which the next one can build.
+    async fn base(&self, sent: &Sent, earlier: Option<&String>) -> Option<FilesBase> {
+        let reference = earlier?.clone();
+        let holder = sent.holder(&reference)?;
+        let view = sent.images.iter().find(|view| view.reference == reference)?;
+        let is_everywhere = self
+            .call
+            .api()
+            .streams
+            .trusted()
+            .iter()
+            .all(|id| view.agents.contains(&id.to_string()));
+        if !is_everywhere || !self.has_operations() {
+            return None;
+        }
+        let mut stream = open(self.call.api(), &holder, StreamRequest::DescribeFiles { reference })
+            .await
+            .ok()?;
+        read_chunked(&mut stream.receive).await.ok()??
+    }
+
+    async fn inspect(
+        &self,
+        agent: &AgentId,
+        request: StreamRequest,
+        paths: Vec<&String>,
+    ) -> Result<VolumeFiles, ApiError> {
+        let mut stream = open(self.call.api(), agent, request).await?;
+        let _failure_ends_the_response = write_chunked(&mut stream.send, &paths).await;
+        let found: Option<Result<VolumeFiles, String>> =
+            read_chunked(&mut stream.receive).await.ok().flatten();
+        found
+            .unwrap_or_else(|| Err("the connection to the node was lost".into()))
+            .map_err(ApiError::Volume)
+    }
+
+    /// Fails if a file below a read-only bound path differs from the client's.
+    async fn compare_bound(
+        &self,
+        plan: &Plan,
+        local: &LocalFiles,
+        sent: &mut Sent,
+    ) -> Result<(), ApiError> {
+        let (Some(binding), Some(checkout)) = (&local.binding, &self.request.project.checkout)
+        else {
+            return Ok(());
+        };
+        let node = &binding.node;
+        for (path, absolute) in
+            binding.paths.iter().filter(|(_, it)| plan.resources.binds.get(*it) == Some(&false))
+        {
+            let Some(kind) = checkout.source.local.paths.as_ref().and_then(|paths| paths.get(path))
+            else {
+                continue;
+            };
+            let source = FilesSource::Bound(path.clone());
+            let Some(list) = self.supplied(&source).and_then(|files| files.differences.as_ref())
+            else {
+                sent.differences.push((source, FileList::new()));
+                continue;
+            };
+            let agent =
+                self.call.api().store.read(|state| Some(state.agent_named(node)?.id.clone()));
+            let agent = agent.ok_or_else(|| {
+                ApiError::Project(format!(
+                    "the paths are bound on {node}, which is not in the cluster"
+                ))
+            })?;
+            if !self.has_operations() {
+                return Err(ApiError::UpgradeFirst("deployments of bound paths from another host"));
+            }
+            let request = StreamRequest::HostDirectory {
+                path: absolute.clone(),
+                request: VolumeRequest::InspectFiles,
+            };
+            let current = self.inspect(&agent, request, list.keys().collect()).await?.current;
+            let differing = list
+                .iter()
+                .filter(|(name, file)| file.as_ref().map(|it| &it.content) != current.get(*name));
+            let differing = Vec::from_iter(differing.map(|(name, _)| name));
+            if !differing.is_empty() {
+                return Err(ApiError::Project(format!(
+                    "these files differ from those that are bound on {node}: {}. Nothing was changed. Update them in \
+                     {absolute} there, or change the project to --local-paths copy",
+                    shown(path, *kind == PathKind::File, &differing)
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    pub async fn record_lists(&self, sent: &Sent) -> Result<(), ApiError> {
+        for (agent, id, list) in &sent.lists {
+            let request =
+                StreamRequest::Volume { id: id.clone(), request: VolumeRequest::RecordFiles };
+            let mut stream = open(self.call.api(), agent, request).await?;
+            let _failure_is_in_the_outcome = write_chunked(&mut stream.send, list).await;
+            stream.outcome().await.map_err(volume_failure)?;
+        }
+        Ok(())
+    }
+}
+
+fn copied(path: &str, hashed: &HashedFiles, image: &str) -> CopiedFiles {
+    let image = (hashed.bytes <= RETAINED_BYTES_MAX).then(|| image.to_string());
+    CopiedFiles { path: path.into(), list_id: hashed.list_id.clone(), image }
+}
+
+fn shown(source: &str, is_file: bool, paths: &[&String]) -> String {
+    let full = paths.iter().map(|path| match is_file && *path == FILE_VOLUME_ENTRY {
+        true => source.into(),
+        false => format!("{}/{path}", source.trim_end_matches('/')),
+    });
+    let more =
+        paths.len().checked_sub(PATHS_SHOWN_MAX + 1).map(|more| format!("and {} more", more + 1));
+    Vec::from_iter(full.take(PATHS_SHOWN_MAX).chain(more)).join(", ")
+}
+
+/// Returns whether a local path stands in for the one that was sent, such as an empty directory or mount point.
+fn is_placeholder(sent: &FileList, local: &FileList, has_moved: bool) -> bool {
+    let files = local.iter().filter(|(_, file)| file.content != DIRECTORY);
+    files.map(|(path, _)| path).all(|path| has_moved && !sent.contains_key(path))
+}
+
+/// A local path whose volume exists. The files that the app has written stay.
+struct Update<'a> {
+    files: &'a Files<'a>,
+    id: VolumeId,
+    volume: VolumeRecord,
+    path: &'a str,
+    hashed: &'a HashedFiles,
+}
+
+impl Update<'_> {
+    async fn inspect(&self, owner: &AgentId, paths: Vec<&String>) -> Result<VolumeFiles, ApiError> {
+        let request =
+            StreamRequest::Volume { id: self.id.clone(), request: VolumeRequest::InspectFiles };
+        self.files.inspect(owner, request, paths).await
+    }
+
+    fn shown(&self, paths: &[&String]) -> String {
+        shown(self.path, self.volume.name.ends_with(bramble_core::model::FILE_VOLUME_SUFFIX), paths)
+    }
+
+    async fn plan(&self, sent: &mut Sent, has_moved: bool) -> Result<(), ApiError> {
+        let (Self { path, hashed, volume, .. }, name) = (self, &self.volume.name);
+        let earlier = self.files.previous.and_then(|previous| previous.copied.get(name));
+        let is_unchanged = earlier.is_some_and(|earlier| earlier.list_id == hashed.list_id);
+        sent.copied.extend(earlier.map(|earlier| (name.clone(), earlier.clone())));
+        let Some(owner) = volume.node.as_ref().filter(|_| volume.seed.is_none()) else {
+            // No task has used the volume yet, so nothing can conflict.
+            return if is_unchanged {
+                Ok(())
+            } else {
+                self.send(sent, None, OnConflict::Replace).await
+            };
+        };
+        let listed = match self.inspect(owner, Vec::new()).await {
+            Ok(found) => found.sent,
+            Err(_) if is_unchanged => return Ok(()),
+            Err(error) => {
+                let cause = error.message();
+                sent.warnings.push(format!("changes to {path} are not sent, because the volume {name} is unavailable: {cause}"));
+                return Ok(());
+            }
+        };
+        let overwrites = self.files.request.options.overwrite_files;
+        let has_list =
+            listed.is_some() || volume.labels.contains_key(VOLUME_LABEL_LOCAL_PATH) || overwrites;
+        let listed = listed.unwrap_or_default();
+        if has_list && list_id(&listed) == hashed.list_id {
+            sent.pending.extend(volume.pending_files.iter().map(|_| (name.clone(), None)));
+            return if is_unchanged || earlier.is_none() {
+                Ok(())
+            } else {
+                self.retain(sent).await
+            };
+        }
+        let mut local = listed.clone();
+        for (path, file) in hashed.differences.iter().flatten() {
+            match file {
+                Some(file) => local.insert(path.clone(), file.clone()),
+                None => local.remove(path),
+            };
+        }
+        if list_id(&local) != hashed.list_id {
+            sent.differences.push((hashed.source.clone(), listed));
+            return Ok(());
+        }
+        if !self.files.has_operations() {
+            return Err(ApiError::UpgradeFirst("changes to the files of a writable local path"));
+        }
+        let current = self.inspect(owner, differing(&listed, &local)).await?.current;
+        let (changes, conflicts) = compare(&listed, &local, &current);
+        if !has_list || changes.is_empty() {
+            let differing = Vec::from_iter(
+                changes
+                    .iter()
+                    .filter(|(path, found)| {
+                        found.as_ref() != local.get(*path).map(|it| &it.content)
+                    })
+                    .map(|(path, _)| path),
+            );
+            if !differing.is_empty() {
+                sent.warnings.push(format!(
+                    "these files differ from the volume {name}, and are not sent until they change again: {}. To send \
+                     one now, use `bramble cp`",
+                    self.shown(&differing)
+                ));
+            }
+            sent.lists.push((owner.clone(), self.id.clone(), local));
+            return self.retain(sent).await;
+        }
+        if !conflicts.is_empty() && !overwrites {
+            return Err(ApiError::Project(format!(
+                "these files have changed both here and in the volume {name}: {}. Nothing was changed. Get the app's \
+                 version with `bramble cp`, merge it, and add --overwrite-files",
+                self.shown(&conflicts)
+            )));
+        }
+        let is_deleted = |(path, found): &(&String, &Option<String>)| {
+            found.as_ref().is_some_and(|id| id != DIRECTORY) && !local.contains_key(*path)
+        };
+        let deleted = Vec::from_iter(changes.iter().filter(is_deleted).map(|(path, _)| path));
+        if !deleted.is_empty() && !overwrites && is_placeholder(&listed, &local, has_moved) {
+            return Err(ApiError::Project(format!(
+                "{path} has none of the files that were sent for it, so they would be deleted from the volume {name}: \
+                 {}. Nothing was changed. Get them with `bramble cp`, or add --overwrite-files to delete them",
+                self.shown(&deleted)
+            )));
+        }
+        let deletions = if deleted.is_empty() {
+            String::new()
+        } else {
+            format!(", including {} deletion(s)", deleted.len())
+        };
+        sent.descriptions.insert(format!(
+            "{} changed file(s) of {path}{deletions}, and restarts the services that mount it",
+            changes.len()
+        ));
+        self.send(
+            sent,
+            Some(listed),
+            if overwrites { OnConflict::Replace } else { OnConflict::SetAside },
+        )
+        .await
+    }
+
+    /// Stores all files for the revision, if they are small enough.
+    async fn retain(&self, sent: &mut Sent) -> Result<(), ApiError> {
+        let Self { files, hashed, .. } = self;
+        let mut image = files.copy_image(&hashed.tag);
+        if hashed.bytes <= RETAINED_BYTES_MAX && sent.holder(&image).is_none() {
+            image += LAYERED;
+            let earlier =
+                sent.copied.get(&self.volume.name).and_then(|earlier| earlier.image.as_ref());
+            let base = files.base(sent, earlier).await;
+            files.upload(sent, hashed, &image, base)?;
+        }
+        sent.copied.insert(self.volume.name.clone(), copied(self.path, hashed, &image));
+        Ok(())
+    }
+
+    /// `listed` has the files that the volume has received.
+    async fn send(
+        &self,
+        sent: &mut Sent,
+        listed: Option<FileList>,
+        on_conflict: OnConflict,
+    ) -> Result<(), ApiError> {
+        let (Self { files, hashed, .. }, name) = (self, &self.volume.name);
+        self.retain(sent).await?;
+        let image = match sent.copied.get(name).and_then(|copied| copied.image.clone()) {
+            Some(image) => image,
+            None => {
+                let list = listed.unwrap_or_default();
+                let image = files.copy_image(&format!("{}-{}", hashed.tag, list_id(&list)));
+                files.upload(sent, hashed, &image, Some(FilesBase { list, layer: None }))?;
+                image
+            }
+        };
+        let is_pending = |it: &PendingFiles| it.image == image && it.on_conflict == on_conflict;
+        if !self.volume.pending_files.as_ref().is_some_and(is_pending) {
+            let pending = PendingFiles {
+                image,
+                list_id: hashed.list_id.clone(),
+                on_conflict,
+                since: Time(0),
+            };
+            sent.pending.insert(name.clone(), Some(pending));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bramble_protocol::native::ListedFile;
+
+    #[test]
+    fn a_path_without_the_sent_files_is_a_placeholder() {
+        let list = |paths: &[&str]| {
+            FileList::from_iter(paths.iter().map(|path| {
+                let content = if *path == "dir" { DIRECTORY } else { "1" };
+                (path.to_string(), ListedFile { content: content.into(), mode: 0 })
+            }))
+        };
+        let sent = list(&["a", "b", "dir"]);
+        for (local, has_moved, expected) in [
+            (&[][..], false, true),
+            (&["dir"], false, true),
+            (&["renamed"], false, false),
+            (&[".gitkeep"], true, true),
+            (&["a"], true, false),
+        ] {
+            assert_eq!(is_placeholder(&sent, &list(local), has_moved), expected, "{local:?}");
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! A revision has the files and images that were deployed, and a deployment reports its own outcome.
+
+use super::compose_files::project;
+use super::full_backup::text;
+use super::local_paths::{error_of, started};
+use super::project_record::{SERVICE, here};
+use bramble_tests::{BusyboxImage, Node, e2e, eventually, succeed};
+
+fn deploy(node: &Node, arguments: &[&str]) -> std::process::Command {
+    let mut command = node.command(&[&["deploy", "--wait"], arguments].concat());
+    command.current_dir(project(node, &[]));
+    command
+}
+
+#[e2e(seconds = 25)]
+fn a_broken_file_fails_its_deployment_and_is_rolled_back() {
+    let node = started("n1");
+    let command = "sh -c 'grep -q good /conf/a && exec sleep 1000'";
+    let file = format!(
+        "services: {{web: {{{SERVICE}, restart: always, command: \"{command}\", volumes: ['./conf:/conf']}}}}"
+    );
+    std::fs::create_dir(project(&node, &[("compose.yaml", &file)]).join("conf")).unwrap();
+    project(&node, &[("conf/a", "good 1 "), ("conf/b", "sent ")]);
+    succeed(deploy(&node, &[]));
+    node.shell("shop/web", "printf own > /conf/c");
+    let read = || node.shell("shop/web", "cat /conf/*");
+
+    project(&node, &[("conf/a", "bad"), ("conf/added", "")]);
+    assert!(error_of(deploy(&node, &[])).contains("a task failed"));
+    eventually("the stored outcome", || {
+        node.succeeds(&["why", "shop/web"]).contains("last deployment failed").then_some(())
+    });
+    succeed(here(&node, "rollback --wait"));
+    assert_eq!(node.shell("shop/web", "ls /conf"), "a\nb\nc\n");
+    assert_eq!(read(), "good 1 sent own");
+
+    error_of(deploy(&node, &[]));
+    project(&node, &[("conf/a", "good 2 ")]);
+    succeed(deploy(&node, &[]));
+    assert_eq!(read(), "good 2 sent own");
+    assert!(!node.succeeds(&["why", "shop/web"]).contains("last deployment failed"));
+}
+
+#[e2e(seconds = 30, slots = 2)]
+fn an_image_that_was_loaded_again_is_deployed_rolled_back_and_backed_up() {
+    let mut node = Node::builder().name("old").start();
+    let load = |version: &str| {
+        node.load(&BusyboxImage::new("app", &["sleep", "1000"]).file("version", version.as_bytes()))
+    };
+    let version = |node: &Node| node.shell("shop/web", "cat /version");
+    load("1");
+    project(&node, &[("compose.yaml", &format!("services: {{web: {{{SERVICE}}}}}"))]);
+    succeed(deploy(&node, &[]));
+    load("2");
+    let task = node.tasks("shop/web")[0]["id"].clone();
+    node.api("DELETE", "/v2/apps/shop/web/tasks", None).expect(200);
+    eventually("the next task", || (node.running("shop/web", 1)[0]["id"] != task).then_some(()));
+    assert_eq!(version(&node), "1");
+    succeed(deploy(&node, &[]));
+    assert_eq!(version(&node), "2");
+    node.succeeds(&["image", "prune"]);
+    succeed(here(&node, "rollback --wait"));
+    assert_eq!(version(&node), "1");
+
+    let backups = node.root().join("backups");
+    node.succeeds(&["backup", "create", "--all", text(&backups), "--unencrypted"]);
+    assert!(node.down().status.success());
+    let new = Node::builder().name("new").start();
+    new.until_connected("new", true);
+    new.succeeds(&["restore", "--all", text(&backups), "--yes"]);
+    assert_eq!(version(&new), "1");
+    new.succeeds(&["app", "update", "shop"]);
+    assert_eq!(version(&new), "2");
+}
+
+#[e2e(seconds = 20)]
+fn only_the_changes_of_a_read_only_directory_are_sent() {
+    let node = started("n1");
+    let file = format!("services: {{web: {{{SERVICE}, volumes: ['./site:/site:ro']}}}}");
+    let site = project(&node, &[("compose.yaml", &file)]).join("site");
+    std::fs::create_dir_all(site.join("old")).unwrap();
+    project(
+        &node,
+        &[("site/large", &"x".repeat(1 << 20)), ("site/old/page", "old"), ("site/page", "1")],
+    );
+    succeed(deploy(&node, &[]));
+    std::fs::remove_dir_all(site.join("old")).unwrap();
+    for page in ["2", "3"] {
+        project(&node, &[("site/page", page)]);
+        let output = deploy(&node, &[]).output().unwrap();
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains("the changes of ./site (1 B)"),
+            "{output:?}"
+        );
+        assert_eq!(
+            node.shell("shop/web", "cd /site; ls -A; wc -c < large; cat page"),
+            format!("large\npage\n1048576\n{page}")
+        );
+    }
+    succeed(here(&node, "rollback 1 --wait"));
+    assert_eq!(node.shell("shop/web", "cat /site/page /site/old/page"), "1old");
+}
