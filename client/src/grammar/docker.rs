@@ -46,10 +46,11 @@ pub(super) fn refusal(error: &Error, arguments: &[OsString]) -> Option<String> {
 fn a_docker_habit_gets_its_replacement() {
     let root = clap::Command::new("bramble").subcommand(clap::Command::new("inspect"));
     let refusal = |line: &str| {
-        let arguments = Vec::from_iter(line.split(' ').map(OsString::from));
+        let arguments =
+            Vec::from_iter(["bramble"].into_iter().chain(line.split(' ')).map(OsString::from));
         refusal(&root.clone().try_get_matches_from(&arguments).unwrap_err(), &arguments)
     };
-    assert!(refusal("bramble system prune").unwrap().contains("`bramble image prune`"));
-    assert!(refusal("bramble inspect -f x").unwrap().starts_with("-f is not supported. "));
-    assert_eq!([refusal("bramble sistem"), refusal("bramble inspect -s")], [None, None]);
+    assert!(refusal("system prune").unwrap().contains("`bramble image prune`"));
+    assert!(refusal("inspect -f x").unwrap().starts_with("-f is not supported. "));
+    assert_eq!([refusal("sistem"), refusal("inspect -s")], [None, None]);
 }

@@ -1,84 +1,49 @@
 //! Translates `docker run` commands and Compose files into Marathon app definitions.
 //!
-//! `load` combines the files of a Compose project, and `support` reports the keys that have no
-//! effect. Every container then becomes an `AppDraft`. The `run` and `compose` modules populate it
-//! by applying `docker run` options; Compose keys are mapped to the same options. `networks` then
-//! lets the apps reach each other by their Docker names. `translate` checks the result, and `planner` completes it.
+//! The stages are folders. `load` combines the files of a Compose project, and reports the keys that have no effect.
+//! `draft` turns each container into an `AppDraft` by applying `docker run` options, to which Compose keys are mapped.
+//! `resolve` gives the drafts their volumes, networks and routes. `translate` checks the result, and `planner` completes it.
 //! This crate performs no I/O of its own.
 
-mod amounts;
-mod app;
-mod apply_option;
-mod build;
 mod cluster;
-mod compose;
-mod declaration;
-mod declared_networks;
-mod deploy;
-mod docker_lifecycle;
-mod docker_socket;
-mod entry_points;
+mod draft;
 mod error;
-mod extension;
 mod facts;
-mod file;
-mod health;
-mod ids;
-mod image_volumes;
-mod lifecycle;
 mod load;
-mod local_paths;
-mod long_syntax;
-mod membership;
-mod mentions;
-mod mount;
-mod networks;
 mod notes;
-mod obstacles;
-mod options;
-mod parameters;
 mod planner;
-mod port_checks;
-mod ports;
-mod published;
-mod restrictions;
-mod revisions;
-mod routes;
-mod run;
-mod service;
-mod shared_network;
+mod resolve;
 mod special_spaces;
-mod storage;
-mod stored;
-mod support;
-mod traefik;
+mod syntax;
 mod translate;
-mod volumes;
-mod words;
-mod yaml;
-mod yaml_limits;
-mod yaml_repair;
 
-pub use build::Build;
 pub use cluster::{Cluster, ExistingVolume, PathUse, Storage, source_path};
-pub use declaration::{SecretUpload, Source};
+pub use draft::build::Build;
+pub use draft::declaration::{SecretUpload, Source};
+pub use draft::extension::Schedule;
 pub use error::{Refusal, TranslateError};
-pub use extension::Schedule;
 pub use facts::Facts;
-pub use image_volumes::{IMAGE_VOLUME_MIB, missing_image_volumes};
+pub use load::stored::{load_sent, load_stored, position};
 pub use load::{Lookup, Project, ReadFile, Sources, parse_env_file};
-pub use planner::{Identity, Naming, Options, Plan, Request, ScheduledService, plan};
-pub use port_checks::check_start;
-pub use revisions::{
+pub use planner::revisions::{
     follow_replaced_node, keep_persistent_volumes, mounts_volume, was_rebuilt, writes_data_of,
 };
-pub use storage::{Files, PlannedVolume, Resources, missing_source};
-pub use stored::{load_sent, load_stored, position};
+pub use planner::{Identity, Naming, Options, Plan, Request, ScheduledService, plan};
+pub use resolve::image_volumes::{IMAGE_VOLUME_MIB, missing_image_volumes};
+pub use resolve::port_checks::check_start;
+pub use resolve::storage::{Files, PlannedVolume, Resources, missing_source};
 pub use translate::Input;
 
-use app::AppDraft;
 use bramble_core::model::Permission;
+use draft::app::AppDraft;
+use draft::{compose, run, volumes};
 use notes::Notes;
+use resolve::{
+    docker_lifecycle, docker_socket, lifecycle, networks, obstacles, published, routes,
+    shared_network, storage,
+};
+use syntax::{ids, yaml};
+
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

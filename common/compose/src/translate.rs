@@ -1,11 +1,14 @@
 //! Translates an input, and checks the result against the cluster.
 
-use crate::app::AppDraft;
 use crate::cluster::{Cluster, DeployedApp};
+use crate::draft::app::AppDraft;
 use crate::error::TranslateError;
 use crate::load::Project;
-use crate::yaml::checked_input;
-use crate::{Translated, Translation, compose, finish, ids, obstacles, port_checks, run};
+use crate::syntax::yaml::checked_input;
+use crate::{
+    Translated, Translation, draft::compose, draft::run, finish, resolve::obstacles,
+    resolve::port_checks, syntax::ids,
+};
 use bramble_core::model::LocalPaths;
 use std::collections::BTreeSet;
 

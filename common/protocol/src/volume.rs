@@ -61,9 +61,7 @@ pub enum VolumeRequest {
     },
     /// The master sends a list of paths, and receives a `Result<VolumeFiles, String>`, both in chunked frames.
     InspectFiles,
-    /// Only a leader of the previous release sends this.
-    /// The master sends a tar archive with changed files, and empty data once no task uses the volume. The
-    /// agent then applies the changes, and sends a [`VolumeOutcome`] frame.
+    /// Only a leader of the previous release sends this, and it is refused.
     UpdateFiles,
     /// Like a read-only `Lend`, for a local copy that later writes do not change.
     LendCopy,

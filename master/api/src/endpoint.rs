@@ -151,7 +151,8 @@ mod tests {
         assert_eq!(paths.len(), op::resources().count());
         for resource in op::resources() {
             for endpoint in resource.endpoints {
-                let reads = endpoint.method == Method::GET;
+                let queries = ["FindProject", "AwaitOutcome"];
+                let reads = endpoint.method == Method::GET || queries.contains(&endpoint.name);
                 // Plugin paths and unknown Docker paths reject every method.
                 let valid = reads
                     || endpoint.requirement > Requirement::ViewAll

@@ -40,6 +40,8 @@ fn bound_paths_stay_as_they_are() {
     let ci = deployer(&node, &checkout);
     write("compose.yaml", &file("", "ci"));
     write("page", "page ");
+    let error = error_of(ci("deploy -p shop"));
+    node.succeeds(&Vec::from_iter(error.rsplit('`').nth(1).unwrap().split(' ').skip(1)));
     succeed(ci("deploy -p shop --wait"));
     let read = || node.shell("shop/web", "cat /page /data/file; printf $MODE");
     assert_eq!(read(), "page own ci");

@@ -73,6 +73,25 @@ fn an_image_that_was_loaded_again_is_deployed_rolled_back_and_backed_up() {
     assert_eq!(version(&new), "2");
 }
 
+#[e2e(seconds = 15)]
+fn an_unchanged_project_takes_two_requests() {
+    let node = started("n1");
+    let file = format!(
+        "services: {{web: {{{SERVICE}, secrets: [key], volumes: ['./page:/page:ro', './state:/state']}}}}\n\
+         secrets: {{key: {{file: ./key}}}}"
+    );
+    project(&node, &[("compose.yaml", &file), ("page", "1"), ("state", "2"), ("key", "3")]);
+    succeed(here(&node, "up -d --wait --local-paths copy"));
+    let count = || {
+        node.get("/metrics")["counters"]["marathon.http.requests.counter"]["count"]
+            .as_u64()
+            .unwrap()
+    };
+    let (first, second) = (count(), count());
+    succeed(here(&node, "up -d --wait"));
+    assert_eq!(count() - second - (second - first), 2);
+}
+
 #[e2e(seconds = 20)]
 fn only_the_changes_of_a_read_only_directory_are_sent() {
     let node = started("n1");

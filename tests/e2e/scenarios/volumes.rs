@@ -130,7 +130,9 @@ fn a_replicated_volume_is_idle_when_unchanged_survives_being_full_and_fails_over
     let (archive, listing) = sample(&node);
     import(&node, "db", &archive).unwrap();
     create(&node, &volume_app("app", "db", "sleep 1000"));
-    assert!(node.fails(&["volume", "update", "db", "--copies", "2"]).contains("size"));
+    assert!(
+        node.fails(&["volume", "update", "db", "--copies", "2", "--size", "1M"]).contains("size")
+    );
     node.succeeds(&["volume", "update", "db", "--size", "32M", "--interval", "1s"]);
     eventually("an alert", || node.succeeds(&["volume", "inspect", "db"]).find("1 of 2 copies"));
     let mut second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]);

@@ -54,8 +54,8 @@ pub enum VolumeError {
     NestedSubvolumes,
     #[error("{} is not empty. Move its files away first", .0.display())]
     Occupied(PathBuf),
-    #[error("the app has changed {0} in the meantime. No file was updated; deploy again")]
-    FileChanged(String),
+    #[error("this node has a newer version of bramble than the leader. Finish the upgrade first")]
+    OlderLeader,
     #[error("another restore of this path is running")]
     RestoreRunning,
     #[error("the node has no room for a local copy")]

@@ -7,7 +7,7 @@ use bramble_core::model::{FILE_VOLUME_ENTRY, FILES_IMAGE_ENTRY, OnConflict};
 use bramble_io::file_list::{
     BASE_LIST_NAME, Changes, DIRECTORY, compare, differing, file_id, link_id, list_id,
 };
-use bramble_protocol::native::{EXPECTED_FILES_NAME, FileList, SENT_FILES_NAME, VolumeFiles};
+use bramble_protocol::native::{FileList, SENT_FILES_NAME, VolumeFiles};
 use nix::libc::{O_DIRECTORY, O_NOFOLLOW, O_NONBLOCK};
 use serde::de::DeserializeOwned;
 
@@ -141,17 +141,6 @@ pub(crate) fn apply(
     change(layers, live, &changes, &new)
 }
 
-/// Applies the update in `staging`, unless a task has changed one of its paths since the client looked.
-pub(super) fn update(staging: &Path, live: &Path) -> Result<(), VolumeError> {
-    let expected: Changes =
-        read_list(staging, EXPECTED_FILES_NAME).map_err(failed(EXPECTED_FILES_NAME))?;
-    if let Some((path, _)) = expected.iter().find(|(path, id)| content(live, path) != **id) {
-        return Err(VolumeError::FileChanged(path.clone()));
-    }
-    let layers = [staging.to_path_buf()];
-    change(&layers, live, &expected, &list_of(&layers)?)
-}
-
 /// Makes `list` the list of sent files, and changes no other file.
 pub(super) fn record(live: &Path, list: &FileList) -> Result<(), VolumeError> {
     let write = || {
@@ -252,7 +241,7 @@ fn install(source: &Entry, live: &Path, path: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::BTreeMap;
+    use bramble_protocol::native::ListedFile;
 
     fn tree(files: &[(&str, &str)]) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
@@ -264,37 +253,54 @@ mod tests {
         root
     }
 
-    fn expecting(live: &Path, paths: &[&str]) -> String {
-        let expected: BTreeMap<_, _> =
-            paths.iter().map(|path| (path, content(live, path))).collect();
-        serde_json::to_string(&expected).unwrap()
+    /// Returns a list that has these files with their texts, and their parents.
+    fn list(files: &[(&str, &str)]) -> String {
+        let root = tree(files);
+        let paths =
+            files.iter().flat_map(|(path, _)| Path::new(path).ancestors()).filter_map(Path::to_str);
+        let entry = |path: &str| {
+            Some((
+                path.to_string(),
+                ListedFile { content: content(root.path(), path)?, mode: 0o644 },
+            ))
+        };
+        serde_json::to_string(&FileList::from_iter(
+            paths.filter(|path| !path.is_empty()).filter_map(entry),
+        ))
+        .unwrap()
     }
 
     #[test]
-    fn an_update_changes_only_its_paths_and_only_if_no_task_has() {
-        let live = tree(&[("a", "old"), ("gone/b", "old"), ("gone/own", "task")]);
-        let read = |path: &str| fs::read_to_string(live.path().join(path)).ok();
-        let expected = expecting(live.path(), &["a", "gone", "gone/b", "new/c"]);
-        let staging = tree(&[
-            ("expected", &expected),
-            ("content/a", "new"),
-            ("content/new/c", "new"),
-            ("content/.bramble-sent", "{}"),
-        ]);
-        fs::write(live.path().join("gone/b"), "task").unwrap();
-        assert!(matches!(update(staging.path(), live.path()), Err(VolumeError::FileChanged(_))));
-        assert_eq!(
-            (read("a").as_deref(), inspect(live.path(), vec![]).unwrap().sent),
-            (Some("old"), None)
-        );
-        fs::write(live.path().join("gone/b"), "old").unwrap();
-        update(staging.path(), live.path()).unwrap();
-        let found = ["a", "new/c", "gone/b", "gone/own"].map(read);
-        assert_eq!(
-            found.each_ref().map(Option::as_deref),
-            [Some("new"), Some("new"), None, Some("task")]
-        );
-        assert_eq!(inspect(live.path(), vec![]).unwrap().sent, Some(FileList::new()));
+    fn an_update_changes_only_its_paths_and_loses_no_write_of_a_task() {
+        for (on_conflict, b, aside) in [
+            (OnConflict::Replace, "new", None),
+            (OnConflict::SetAside, "new", Some("task")),
+            (OnConflict::Keep, "task", None),
+        ] {
+            let sent = list(&[("a", "old"), ("b", "old"), ("gone/c", "old")]);
+            let live = tree(&[
+                ("a", "old"),
+                ("b", "task"),
+                ("gone/c", "old"),
+                ("gone/own", "task"),
+                (SENT_FILES_NAME, &sent),
+            ]);
+            let new = list(&[("a", "new"), ("b", "new"), ("added/d", "new")]);
+            let layer = tree(&[
+                ("content/a", "new"),
+                ("content/b", "new"),
+                ("content/added/d", "new"),
+                ("content/.bramble-sent", &new),
+            ]);
+            apply(&[layer.path().into()], live.path(), on_conflict).unwrap();
+            let paths = ["a", "added/d", "gone/c", "gone/own", "b", "b.bramble-conflict"];
+            let found = paths.map(|path| fs::read_to_string(live.path().join(path)).ok());
+            assert_eq!(
+                found.each_ref().map(Option::as_deref),
+                [Some("new"), Some("new"), None, Some("task"), Some(b), aside]
+            );
+            assert!(has_list(live.path(), &list_id(&serde_json::from_str(&new).unwrap())));
+        }
     }
 
     #[test]
@@ -302,9 +308,11 @@ mod tests {
         let (live, outside) = (tree(&[]), tree(&[("secret", "host")]));
         symlink(outside.path(), live.path().join("link")).unwrap();
         assert!(inspect(live.path(), vec!["link/secret".into()]).unwrap().current.is_empty());
-        let staging =
-            tree(&[("expected", r#"{"link/secret": null}"#), ("content/link/secret", "x")]);
-        assert!(update(staging.path(), live.path()).is_err());
+        let layer = tree(&[
+            ("content/link/secret", "x"),
+            ("content/.bramble-sent", &list(&[("link/secret", "x")])),
+        ]);
+        assert!(apply(&[layer.path().into()], live.path(), OnConflict::Keep).is_err());
         assert_eq!(fs::read(outside.path().join("secret")).unwrap(), b"host");
     }
 }

@@ -9,7 +9,7 @@ use super::streams::{Incoming, Outgoing};
 use super::volume::Volume;
 use super::{VolumeError, local_files, roles};
 use bramble_core::model::{Snapshot, SnapshotId, SnapshotKind, VolumeFormat, VolumeRole};
-use bramble_net::{end_data, read_chunked, read_data, write_chunked, write_frame};
+use bramble_net::{end_data, read_chunked, write_chunked, write_frame};
 use bramble_protocol::message::StreamReply;
 use bramble_protocol::volume::{VolumeOutcome, VolumeRequest};
 use std::path::{Path, PathBuf};
@@ -70,20 +70,7 @@ pub(super) async fn serve(
                 let record = move || list.map_or(Ok(()), |list| local_files::record(&live, &list));
                 blocking(record).await.map(|()| None)
             }
-            VolumeRequest::UpdateFiles => {
-                let staging = new_directory(volume, &mut temporary).await?;
-                let (disk, live) = (&volume.store.disk, volume.store.live());
-                disk.receive(
-                    VolumeFormat::Directory,
-                    &staging,
-                    receive,
-                    Some(Headroom::new(volume)),
-                )
-                .await?;
-                read_data(receive, &mut Vec::new()).await.map_err(VolumeError::transfer)?;
-                blocking(move || local_files::update(&staging, &live)).await?;
-                disk.sync(&volume.store.live()).await.map(|()| None)
-            }
+            VolumeRequest::UpdateFiles => Err(VolumeError::OlderLeader),
             VolumeRequest::TakeSnapshot => take_snapshot(volume).await.map(Some),
             VolumeRequest::RemoveSnapshot(id) => remove_snapshot(volume, *id).await.map(|()| None),
             VolumeRequest::Grow { size_bytes, dry_run } => {

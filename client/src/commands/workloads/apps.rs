@@ -223,7 +223,7 @@ async fn request_action(
         }
         Action::Start => {
             force |= is_only_scaling(client, id).await;
-            u32::try_from(previous_count(client, id).await?)?
+            previous_count(client, id).await?
         }
         Action::Restart => {
             let response = client.restart_app(id, force).await?;

@@ -8,7 +8,6 @@ use anyhow::Result;
 use bramble_core::model::AppId;
 use bramble_protocol::native::{ControlAction, ControlRequest, ControlResponse, Target};
 use bramble_protocol::operations as op;
-use http::StatusCode;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -85,26 +84,9 @@ pub async fn apply_to_all(
     Ok(())
 }
 
-/// Returns the most recent nonzero instance count of an app or pod, or 1 if it has none.
-pub async fn previous_count(client: &Client, id: &str) -> Result<u64> {
-    let (mut versions, is_pod) = match client.app_versions(id).await {
-        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
-            (client.pod_versions(id).await.map_err(|_| error)?.parse()?, true)
-        }
-        response => (response?.parse()?.versions, false),
-    };
-    versions.sort_unstable();
-    for version in versions.iter().rev() {
-        let instances = if is_pod {
-            client.pod_version(id, version).await?.parse()?.scaling.instances
-        } else {
-            client.app_version(id, version).await?.parse()?.instances
-        };
-        if instances > 0 {
-            return Ok(instances);
-        }
-    }
-    Ok(1)
+/// Returns the instance count with which an app or a pod runs, or starts again.
+pub async fn previous_count(client: &Client, id: &str) -> Result<u32> {
+    Ok(client.call(op::ExplainApp::new(id)).await?.parse()?.start_instances)
 }
 
 fn ids(apps: &[App]) -> Vec<String> {

@@ -4,7 +4,7 @@ use super::environment::Environment;
 use super::loader::Loader;
 use super::{merge, paths};
 use crate::error::TranslateError;
-use crate::yaml::Node;
+use crate::syntax::yaml::Node;
 
 /// Maximum length of an `extends` chain.
 const CHAIN_MAX: usize = 20;

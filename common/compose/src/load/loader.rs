@@ -5,10 +5,10 @@ use super::environment::Environment;
 use super::merge::{self, as_pairs};
 use super::paths;
 use super::variables::Variables;
-use crate::amounts::flag;
 use crate::error::TranslateError;
 use crate::notes::{Notes, Topic};
-use crate::yaml::{self, Node, Value};
+use crate::syntax::amounts::flag;
+use crate::syntax::yaml::{self, Node, Value};
 use std::collections::BTreeSet;
 use std::io;
 

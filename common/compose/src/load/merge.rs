@@ -1,7 +1,7 @@
 //! Merges Compose files and services by the rules of the Compose specification.
 
-use crate::mount::Mount;
-use crate::yaml::{Node, Value};
+use crate::syntax::mount::Mount;
+use crate::syntax::yaml::{Node, Value};
 use std::collections::BTreeMap;
 
 /// Merges a file over another one.

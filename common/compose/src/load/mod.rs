@@ -7,13 +7,16 @@ mod extends;
 mod loader;
 mod merge;
 mod paths;
+pub(crate) mod restrictions;
+pub(crate) mod stored;
+pub(crate) mod support;
 mod variables;
 
 use crate::error::TranslateError;
-use crate::mount::Mount;
+
 use crate::notes::{Notes, Topic};
-use crate::support;
-use crate::yaml::{Node, Value};
+use crate::syntax::mount::Mount;
+use crate::syntax::yaml::{Node, Value};
 use environment::Environment;
 use loader::Loader;
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,7 +130,7 @@ impl Project {
                 if let Some(value) = variable.and_then(|variable| environment.get(variable)) {
                     definition.set(
                         "content",
-                        Node::new(definition.line, crate::yaml::Value::Text(value)),
+                        Node::new(definition.line, crate::syntax::yaml::Value::Text(value)),
                     );
                 }
             }
@@ -188,7 +191,7 @@ impl Project {
         let entrypoint =
             self.root.get("services").and_then(|services| services.get(service)?.get("entrypoint"));
         let words = |node: &Node| match node.text() {
-            Some(line) => crate::words::split(line).map_or(0, |(words, _)| words.len()),
+            Some(line) => crate::syntax::words::split(line).map_or(0, |(words, _)| words.len()),
             None => node.items().len(),
         };
         entrypoint.map_or(0, words).saturating_sub(1)
@@ -196,7 +199,7 @@ impl Project {
 
     /// Returns whether an app's name is that of a service whose profile is not active.
     pub fn is_inactive(&self, app_name: &str) -> bool {
-        self.inactive.iter().any(|service| crate::ids::part(service) == app_name)
+        self.inactive.iter().any(|service| crate::syntax::ids::part(service) == app_name)
     }
 }
 

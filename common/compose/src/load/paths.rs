@@ -1,8 +1,8 @@
 //! Makes the paths in a Compose file relative to the project directory, without accessing files.
 
 use super::merge::as_build;
-use crate::mount::{Mount, has_drive};
-use crate::yaml::{Node, Value};
+use crate::syntax::mount::{Mount, has_drive};
+use crate::syntax::yaml::{Node, Value};
 
 const SEPARATORS: [char; 2] = ['/', '\\'];
 

@@ -1,7 +1,7 @@
 //! Interpolates variables in Compose files: `$NAME`, `${NAME:-default}` and related forms.
 
 use crate::error::TranslateError;
-use crate::yaml::{Node, Value};
+use crate::syntax::yaml::{Node, Value};
 use std::collections::BTreeSet;
 
 /// Maximum nesting depth of expressions such as `${A:-${B:-c}}`.

@@ -2,8 +2,8 @@
 
 use crate::cluster::{Cluster, DeployedApp};
 use crate::error::{Refusal, TranslateError};
-use crate::ids;
 use crate::load::Project;
+use crate::syntax::ids;
 use bramble_core::model::{LABEL_LOCAL_PATHS, LABEL_PROJECT, LABEL_WORKING_DIR, LocalPaths};
 use serde_json::Value;
 
@@ -264,7 +264,7 @@ mod tests {
             (None, photos, Some("papers"), "web=paperless db=postgres", None),
             (None, photos, Some("papers"), "ocr=tika", None),
             (None, "", Some("photos"), photos, None),
-            (Some("photos"), photos, Some("photos"), "other=image", Some("docker")),
+            (Some("photos"), photos, Some("photos"), "other=image", None),
             (Some("photos"), photos, Some("papers"), photos, Some("papers")),
             (Some("photos"), photos, None, photos, None),
             (Some("docker"), photos, None, "web=immich db=postgres cache=redis", Some("docker")),

@@ -3,7 +3,7 @@
 use super::{Plan, Request};
 use crate::cluster::{Cluster, DeployedApp};
 use crate::error::Refusal;
-use crate::image_volumes::add_image_volumes;
+use crate::resolve::image_volumes::add_image_volumes;
 use crate::translate::Input;
 use bramble_core::model::AppId;
 use bramble_protocol::native::{PullPolicy, PullRequest};

@@ -8,6 +8,7 @@ mod images;
 mod membership;
 mod placement;
 mod requests;
+pub(crate) mod revisions;
 mod runs;
 
 pub use identity::{Identity, Naming};
@@ -104,9 +105,6 @@ pub fn plan(request: Request<'_>, cluster: &Cluster) -> Result<Plan, TranslateEr
         plan.check_keys(project, request.options, cluster)?;
         membership::apply(&mut plan, project, identity, request.options, cluster)?;
         plan.check_stored_files(cluster)?;
-        if project.is_protected()? {
-            plan.protected.extend(plan.app_ids());
-        }
     }
     images::apply(&mut plan, request, cluster)?;
     placement::apply(&mut plan, request, cluster)?;

@@ -24,7 +24,7 @@ fn arguments_take_values_from_the_users_files_and_variables() {
     };
     let line = "-de A=option --env-file p.env -e HOME --label-file=labels web -- ls -l";
     let words = split(line).expect("valid").words;
-    let (drafts, _) = crate::run::words(&words, false, &Cluster::default()).expect("valid");
+    let (drafts, _) = crate::draft::run::words(&words, false, &Cluster::default()).expect("valid");
     let env = json!({"A": "option", "B": "\"quoted\" $X", "HOME": "home", "USER": "user"});
     assert_eq!(json!(drafts[0].env), env);
     assert_eq!(drafts[0].labels["tier"], "db");

@@ -2,7 +2,7 @@
 
 use super::loading::with_storage;
 use super::*;
-use crate::support::{KEYS, Support, child, has_children};
+use crate::load::support::{KEYS, Support, child, has_children};
 use crate::{ExistingVolume, Storage};
 use std::collections::BTreeSet;
 

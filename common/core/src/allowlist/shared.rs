@@ -11,13 +11,9 @@ const UNPRIVILEGED_PORT_MIN: u16 = 1024;
 
 impl Review<'_> {
     fn foreign_apps(&self) -> impl Iterator<Item = &App> {
-        let apps = self
-            .state
-            .apps
-            .values()
-            .map(|record| &*record.app)
-            .filter(|app| self.is_foreign(app.id.as_str()));
-        apps.chain(self.state.jobs.values().map(|record| &*record.job.app))
+        let apps = self.state.apps.values().map(|record| &*record.app);
+        let jobs = self.state.jobs.values().map(|record| &*record.job.app);
+        apps.chain(jobs).filter(|app| self.is_foreign(app.id.as_str()))
     }
 
     /// Whether Compose would give this name to a volume or a network of another project.

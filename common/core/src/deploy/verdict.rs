@@ -79,9 +79,12 @@ impl Watch<'_> {
     pub fn verdict(self, state: &State, now: Time) -> Verdict {
         let deployment = state.deployments.get(self.deployment);
         let records = Vec::from_iter(self.apps.iter().filter_map(|id| state.apps.get(id)));
-        let unless = |is_pending: bool| match is_pending {
-            true => Verdict::Pending(Pending::default()),
-            false => Verdict::Succeeded(Vec::new()),
+        let unless = |is_pending: bool| {
+            if is_pending {
+                Verdict::Pending(Pending::default())
+            } else {
+                Verdict::Succeeded(Vec::new())
+            }
         };
         if self.until == Until::Updated {
             let mut watches = records.iter().filter_map(|record| record.updates.watched());

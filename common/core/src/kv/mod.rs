@@ -44,7 +44,9 @@ pub fn task_space(app: &App, is_on_networks: bool) -> Option<SpaceId> {
     {
         return Some(SpaceId::Network(first.network));
     }
-    let top = GroupId::ancestors(app.id.as_str()).nth(1).filter(|_| !app.id.owner().is_job());
+    let of_project = crate::model::job_scope(app.id.as_str());
+    let path = of_project.as_deref().or((!app.id.owner().is_job()).then_some(app.id.as_str()));
+    let top = path.and_then(|path| GroupId::ancestors(path).nth(1));
     Some(SpaceId::Group(top.map_or_else(GroupId::root, GroupId::new)))
 }
 

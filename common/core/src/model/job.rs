@@ -25,7 +25,7 @@ pub const ONE_OFF_JOBS_RETAINED_MAX: u32 = 100;
 const MESSAGE_CHARS_MAX: usize = 300;
 
 /// Stands for the slash of a project's job in its path.
-pub(super) const ESCAPED_SLASH: &str = "+g";
+const ESCAPED_SLASH: &str = "+g";
 
 /// Returns the path whose permissions apply to the job at `path`, if the job belongs to a project.
 pub fn job_scope(path: &str) -> Option<String> {
@@ -55,6 +55,11 @@ impl JobName {
     /// Returns the ID that the service of a project's job would have as an app.
     pub fn service(&self) -> Option<AppId> {
         self.0.contains('/').then(|| AppId::new(format!("/{self}")))
+    }
+
+    /// Reverses the escaping of [`Self::path`].
+    pub fn unescaped(name: &str) -> Self {
+        Self(name.replace("+s", " ").replace("+n", "#").replace(ESCAPED_SLASH, "/"))
     }
 
     /// Returns the app path under which the job's runs appear, for task ids and user permissions.

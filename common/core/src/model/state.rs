@@ -194,6 +194,9 @@ pub struct AppRecord {
     /// The audit log, oldest first.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
     pub notes: VecDeque<AuditRecord>,
+    /// The instance count before the app was stopped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped_from: Option<u32>,
     /// The app has scaled to zero, and the next request starts it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "sleeps")]
@@ -281,10 +284,17 @@ pub struct LaunchDelay {
 }
 
 impl AppRecord {
-    /// Returns the most recent instance count that was not 0, or else 1.
+    /// Returns the instance count with which the app runs, or starts again.
     pub fn last_count(&self) -> u32 {
-        let counts = self.versions.iter().chain([&self.app]).map(|app| app.instances);
-        counts.rev().find(|count| *count > 0).unwrap_or(1)
+        match self.app.instances {
+            0 => self.stopped_from.unwrap_or_else(|| self.count_in_versions()),
+            count => count,
+        }
+    }
+
+    /// Until the level rises, only its versions have the count of a stopped app.
+    fn count_in_versions(&self) -> u32 {
+        self.versions.iter().rev().map(|app| app.instances).find(|count| *count > 0).unwrap_or(1)
     }
 
     /// Returns the definition for in-place modification.

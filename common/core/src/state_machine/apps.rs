@@ -278,6 +278,7 @@ fn put(state: &mut State, app: Arc<App>, is_trusted: bool, events: &mut Vec<Even
     let id = app.id.clone();
     let version = app.version;
     let is_healthy = state.follows(replay::HISTORY) && state.has_healthy_task(&id);
+    let records_stops = super::migrate::records_stops(state);
     let Some(record) = state.apps.get_mut(&id) else {
         return create(state, app, events);
     };
@@ -296,6 +297,7 @@ fn put(state: &mut State, app: Arc<App>, is_trusted: bool, events: &mut Vec<Even
     }
     record.scaled_to_zero &= app.instances == 0;
     record.inherited.follow(&app);
+    record.stopped_from = (records_stops && app.instances == 0).then(|| record.last_count());
     let previous = std::mem::replace(&mut record.app, app);
     record.versions.push(previous);
     events.push(Event::AppChanged { app_id: id, version, added_checks, removed_checks });

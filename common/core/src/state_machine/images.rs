@@ -19,9 +19,10 @@ pub(super) fn name(
     for (name, digests) in images {
         state.pulled_tags.remove(name);
         state.checked_tags.remove(name);
-        let history = match keeps_history {
-            true => extended_history(state, name, digests, by_operator),
-            false => Vec::new(),
+        let history = if keeps_history {
+            extended_history(state, name, digests, by_operator)
+        } else {
+            Vec::new()
         };
         let same = state.image_names.remove(name).filter(|image| image.digests == *digests);
         let by_operator = by_operator && same.as_ref().is_none_or(|image| image.by_operator);

@@ -10,13 +10,15 @@ use crate::model::{
 };
 use crate::replay::{NETWORKS, SUBNETS, VOLUME_RECORDS, VOLUMES};
 
-/// The level from which the records of apps and projects have the defaults that they keep from earlier releases.
+/// The level from which the records of apps and projects have the defaults that they keep from earlier releases,
+/// and stopped apps have their instance counts.
 const RECORDED_DEFAULTS: u32 = 13;
 
 /// Brings a state to `level`. The level is never lowered, because a master without it could not read the log.
 pub fn migrate(state: &mut State, level: u32) {
     if state.level < RECORDED_DEFAULTS && level >= RECORDED_DEFAULTS {
         record_defaults(state);
+        record_stops(state);
     }
     let before = state.level;
     state.level = before.max(level);
@@ -33,6 +35,19 @@ pub fn migrate(state: &mut State, level: u32) {
     if !VOLUME_RECORDS.applies_at(before) && state.follows(VOLUME_RECORDS) {
         complete_volume_records(state);
     }
+}
+
+fn record_stops(state: &mut State) {
+    let stopped = state.apps.iter().filter(|(_, record)| record.app.instances == 0);
+    for id in Vec::from_iter(stopped.map(|(id, _)| id.clone())) {
+        if let Some(record) = state.apps.get_mut(&id) {
+            record.stopped_from = Some(record.last_count());
+        }
+    }
+}
+
+pub(super) fn records_stops(state: &State) -> bool {
+    state.level >= RECORDED_DEFAULTS
 }
 
 fn record_defaults(state: &mut State) {

@@ -53,6 +53,7 @@ pub use apps::{preview, preview_apps};
 pub(crate) use backoff::after_failure;
 pub use callbacks::CALLBACKS_MAX;
 pub use deployments::DEPLOYMENTS_MAX;
+
 pub use migrate::{inherited_defaults, local_paths_of, migrate};
 pub use secrets::{SECRETS_BYTES_MAX, SECRETS_MAX};
 pub use service_ports::{SERVICE_PORT_BEGIN, SERVICE_PORT_END};

@@ -214,8 +214,6 @@ pub enum VolumeState {
 
 /// The file in a volume's root that has the [`FileList`] that was last sent. Only root can read it.
 pub const SENT_FILES_NAME: &str = ".bramble-sent";
-/// The file in an update's archive that maps each path to change to the content that it must still have.
-pub const EXPECTED_FILES_NAME: &str = "expected";
 
 /// The local files of a project, by their path in a volume.
 pub type FileList = BTreeMap<String, ListedFile>;

@@ -61,6 +61,9 @@ pub struct Why {
     pub outage: Option<super::AlertView>,
     pub app: String,
     pub instances: u32,
+    /// The count with which a stopped app starts again.
+    #[serde(default)]
+    pub start_instances: u32,
     pub running: u32,
     /// Why the last deployment of the app's project has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -127,7 +127,7 @@ operations! {
         /// Find the project that Compose files belong to
         POST FindProject: View, ProjectSelector => 200 FoundProject;
     }
-    "/v1/bramble/outcome" () Leader {
+    "/v1/bramble/outcome" () LeaderOnly {
         /// Wait for the outcome of a deployment
         POST AwaitOutcome: View, OutcomeRequest => 200 DeploymentProgress;
     }

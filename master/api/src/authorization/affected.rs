@@ -104,10 +104,14 @@ fn paths_of_job(state: &State, job: &Job) -> Vec<String> {
     let new_secrets =
         secrets(&job.app).into_iter().filter(|secret| !existing_secrets.contains(secret));
     let volumes = newly_mounted(state, existing, &job.app);
+    let keys = newly_shared_keys(state, existing, &job.app);
+    let cluster = job.app.policy().may_run_frameworks().then(|| CLUSTER_SCOPE.into());
     [job.name.path().to_string()]
         .into_iter()
         .chain(new_secrets)
         .chain(volumes)
+        .chain(keys)
+        .chain(cluster)
         .chain(job.app.restricted_paths())
         .collect()
 }

@@ -6,7 +6,7 @@ use crate::change;
 use crate::error::ApiError;
 use bramble_core::command::{Command, FrameworkChange, VolumeChange};
 use bramble_core::deploy::{self, DrainStatus, RemainingTask};
-use bramble_core::model::{AgentId, Goal, Instance, State};
+use bramble_core::model::{Agent, AgentId, AppId, Goal, Instance, State};
 use bramble_core::scheduler::Reason;
 use bramble_core::volumes::{evacuations, move_to_retry};
 use bramble_protocol::native::{BlockedVolume, DrainTask, DrainView};
@@ -76,6 +76,17 @@ fn framework_kills(state: &State, agent_id: &AgentId) -> Vec<Command> {
         Some(Command::ChangeFramework { id: run.framework.clone(), change })
     };
     state.tasks_on(agent_id).filter_map(|(instance, _)| kill(instance)).collect()
+}
+
+/// Returns the name of a drained node with a task of this app that no other node can take.
+pub(super) fn stranding_node<'a>(state: &'a State, app: &AppId) -> Option<&'a String> {
+    let strands = |agent: &&Agent| {
+        let tasks = deploy::remaining_tasks(state, &agent.id);
+        let mut own = tasks.iter().filter(|remaining| remaining.instance.app_id == *app);
+        agent.reachable
+            && own.any(|remaining| rows(state, &agent.id, remaining).iter().any(|row| row.stranded))
+    };
+    Some(&state.draining.keys().filter_map(|id| state.agents.get(id)).find(strands)?.name)
 }
 
 fn view(state: &State, name: &str) -> Result<DrainView, ApiError> {

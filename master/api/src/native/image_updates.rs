@@ -56,9 +56,12 @@ fn view(state: &State, app: &App, image: String) -> AppImage {
         digest: state.recorded_digest(app, &image).map(str::to_string),
         pulled_digest: state.pulled_digest(&image).map(str::to_string),
         loaded: loaded.is_some(),
-        reloaded: loaded.is_some_and(|name| match name.history.is_empty() {
-            true => tasks.any(|started_at| started_at < name.since),
-            false => state.recorded_digest(app, &image) != state.pulled_digest(&image),
+        reloaded: loaded.is_some_and(|name| {
+            if name.history.is_empty() {
+                tasks.any(|started_at| started_at < name.since)
+            } else {
+                state.recorded_digest(app, &image) != state.pulled_digest(&image)
+            }
         }),
         update: state.apps.get(&app.id).and_then(update_view),
         image,

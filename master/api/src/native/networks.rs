@@ -8,8 +8,8 @@ use axum::body::Body;
 use bramble_core::command::{Command, Rejection};
 use bramble_core::docker::NETWORK_MODES;
 use bramble_core::model::{
-    App, AppId, GrantKind, NetworkOrigin, NetworkRecord, OwnerId, State, Time, check_network_name,
-    role_at,
+    App, AppId, GrantKind, JobName, NetworkOrigin, NetworkRecord, OwnerId, State, Time,
+    check_network_name, role_at,
 };
 use bramble_core::services::{self, Readiness};
 use bramble_master::propose::ProposeError;
@@ -131,7 +131,7 @@ fn view(
             view.project = project.cloned();
         }
         match id.owner() {
-            OwnerId::Job(job) => view.jobs.push(job.into()),
+            OwnerId::Job(job) => view.jobs.push(JobName::unescaped(job).0),
             _ if app.is_some_and(App::is_pod) => view.pods.push(id.to_string()),
             _ => view.apps.push(id.to_string()),
         }

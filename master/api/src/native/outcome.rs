@@ -74,7 +74,9 @@ pub(super) fn current(
             _ => watch.verdict(state, now),
         };
         let mut settles_at = None;
-        let stranded = stranded(state, watch.apps);
+        let affected =
+            state.deployments.get(watch.deployment).into_iter().flat_map(|it| it.affected());
+        let stranded = stranded(state, &affected.chain(watch.apps.clone()).collect());
         match verdict {
             Verdict::Succeeded(exited) => {
                 progress.state = ProgressState::Succeeded;

@@ -97,6 +97,7 @@ fn explain(
     let mut why = Why {
         app: id.to_string(),
         instances: record.app.instances,
+        start_instances: record.last_count(),
         delay_seconds: record.delay.until.since_ms(now).div_ceil(SECOND_MS),
         deployments: state.deployments_touching(id).map(|d| d.id.to_string()).collect(),
         last_failure: record.last_failure.as_ref().map(|f| f.message.clone()),

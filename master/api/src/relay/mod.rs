@@ -41,7 +41,7 @@ use bramble_core::model::{AgentId, NodeId, State};
 use bramble_master::masters::LeaderRoute;
 use bramble_master::propose::ProposeError;
 use bramble_protocol::operations::{self as op, Operation};
-use bramble_protocol::operations::{PathBehavior, ServedBy};
+use bramble_protocol::operations::{PathBehavior, Requirement, ServedBy};
 use content::ReplayableContent;
 use forward::forward;
 use http::header::WARNING;
@@ -99,7 +99,7 @@ pub(crate) async fn route_request(
         return dispatch::serve_locally(&target, call, content).await;
     }
     let mut replayable = ReplayableContent::of(&target, &call.headers, content).await?;
-    let is_read = dispatch::is_read(&call.method);
+    let is_read = changes_nothing(&target, call);
     let mut route = call.api().masters.leader_route();
     let arrived = Instant::now();
     loop {
@@ -196,13 +196,23 @@ async fn attempt(
             for master in &masters {
                 match forward(call, replayable, master, ForwardTarget::Master).await {
                     Attempt::NotExecuted if replayable.can_send() => {}
-                    Attempt::Indeterminate if dispatch::is_read(&call.method) => {}
+                    Attempt::Indeterminate if changes_nothing(target, call) => {}
                     outcome => return outcome,
                 }
             }
             Attempt::NotExecuted
         }
     }
+}
+
+/// A query with a body is a POST that only needs the role `view`.
+fn changes_nothing(target: &RouteMatch, call: &RequestContext) -> bool {
+    let is_query = || {
+        target
+            .endpoint(&call.method)
+            .is_some_and(|endpoint| endpoint.requirement == Requirement::View)
+    };
+    dispatch::is_read(&call.method) || is_query()
 }
 
 /// Serves a request as the leader, after confirming that this node still is the leader.
@@ -214,7 +224,7 @@ async fn serve_as_leader(
 ) -> Attempt {
     let api = call.api();
     let Ok(master) = api.master() else { return Attempt::NotExecuted };
-    let is_read = dispatch::is_read(&call.method);
+    let is_read = changes_nothing(target, call);
     if is_read && master.gate.read_barrier().await.is_err() {
         return Attempt::NotExecuted;
     }
@@ -260,7 +270,7 @@ async fn serve_without_leader(
         (false, _) => false,
     };
     // Running a command in a task does not change the cluster state, so it counts as a read.
-    let is_read = dispatch::is_read(&call.method) || served_by == ServedBy::Task;
+    let is_read = changes_nothing(target, call) || served_by == ServedBy::Task;
     if !is_read || !can_serve {
         return Err(match rejection {
             Some(rejection) => {

@@ -76,6 +76,7 @@ impl AppRecord {
             last_task: None,
             stopped_during_pull: None,
             inherited: <_>::default(),
+            stopped_from: None,
         }
     }
 

@@ -52,7 +52,7 @@ impl std::fmt::Display for OwnerId<'_> {
         match self {
             Self::App(path) => f.write_str(path),
             Self::Job(name) => {
-                write!(f, "job {}", name.replace(crate::model::job::ESCAPED_SLASH, "/"))
+                write!(f, "job {}", crate::model::JobName::unescaped(name))
             }
             Self::Framework(id) => write!(f, "framework {id}"),
         }

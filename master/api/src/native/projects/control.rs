@@ -4,7 +4,7 @@ use super::selection::{Selection, select};
 use super::{name_of, schedules};
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::native::{invalid, planning};
+use crate::native::{drain, invalid, planning};
 use crate::{authorization, change};
 use bramble_core::command::{AppChange, Command, OperationStart, Rejection};
 use bramble_core::level::Gate;
@@ -166,7 +166,7 @@ fn starts(
             if app.instances == 0 {
                 started.extend(is_container.then(|| id.clone()));
                 changes.push(AppChange::Reuse { id, version: app.version, instances: record.last_count() });
-            } else if let Some(node) = state.stranded_on(app).filter(|_| restarts && is_container) {
+            } else if restarts && is_container && let Some(node) = drain::stranding_node(state, &id) {
                 let undrain = Operation::Undrain { node: node.clone() };
                 return Err(ApiError::Project(format!(
                     "{id} could not start again, because {node} is drained. Nothing was stopped. Run `{undrain}` first"

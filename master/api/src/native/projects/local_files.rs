@@ -295,9 +295,12 @@ fn copied(path: &str, hashed: &HashedFiles, image: &str) -> CopiedFiles {
 }
 
 fn shown(source: &str, is_file: bool, paths: &[&String]) -> String {
-    let full = paths.iter().map(|path| match is_file && *path == FILE_VOLUME_ENTRY {
-        true => source.into(),
-        false => format!("{}/{path}", source.trim_end_matches('/')),
+    let full = paths.iter().map(|path| {
+        if is_file && *path == FILE_VOLUME_ENTRY {
+            source.into()
+        } else {
+            format!("{}/{path}", source.trim_end_matches('/'))
+        }
     });
     let more =
         paths.len().checked_sub(PATHS_SHOWN_MAX + 1).map(|more| format!("and {} more", more + 1));

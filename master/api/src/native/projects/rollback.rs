@@ -55,7 +55,7 @@ pub(crate) async fn roll_back(
     let latest = Contents::load(call, group, record.revisions.last())?.unwrap_or_default();
     if let Some(app) = store.read(|state| lost_image(state, target, &contents, &latest)) {
         return Err(ApiError::Project(format!(
-            "later builds or loads have replaced the image of {app}. Nothing was changed. Build the earlier source again"
+            "a later build or load has replaced the image of {app}. Nothing was changed. Build the earlier source again"
         )));
     }
     let (pending_files, warnings) = store.read(|state| earlier_files(state, &contents, &latest))?;
@@ -96,8 +96,8 @@ fn lost_image(
 ) -> Option<AppId> {
     let is_lost = |(id, app): &(&AppId, &Value)| {
         let name = qualified_name(app["container"]["docker"]["image"].as_str().unwrap_or_default());
-        let Some(loaded) = state.image_names.get(&name) else { return false };
         let is_rebuilt = latest.apps.get(*id).is_some_and(|latest| was_rebuilt(app, latest));
+        let Some(loaded) = state.image_names.get(&name) else { return is_rebuilt };
         match state.digest_in(target, id, &name) {
             Some(digest) if target.images.contains_key(*id) => {
                 !loaded.history.is_empty() && loaded.find(digest).is_none()
