@@ -13,8 +13,12 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 /// Separates a pod id from its suffix.
 const POD_SUFFIX_SEPARATOR: &str = "::";
 
-/// The ID of a persistent volume contains its path, and is followed by subresources, so its slashes are encoded.
-const VOLUMES: &str = "/v1/bramble/volumes/";
+/// The ID of a persistent volume and the name of a project's job have slashes, and are followed by subresources, so
+/// their slashes are encoded.
+fn has_encoded_slashes(path: &str) -> bool {
+    let prefixes = ["/v1/bramble/volumes/", "/v1/bramble/jobs/", "/v1/scheduler/", "/scheduler/"];
+    prefixes.iter().any(|prefix| path.starts_with(prefix))
+}
 /// All characters except slashes and the unreserved characters of RFC 3986.
 const ENCODED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
@@ -59,7 +63,7 @@ pub(super) fn fill(pattern: &str, values: &[&str]) -> String {
     let mut path = literals.next().unwrap_or_default().to_string();
     for (value, literal) in values.iter().zip(literals) {
         let value = encode(value);
-        if pattern.starts_with(VOLUMES) {
+        if has_encoded_slashes(pattern) {
             path += &value.replace('/', "%2F");
         } else {
             path += value.trim_matches('/');
@@ -77,7 +81,7 @@ pub fn segments(path: &str) -> Vec<String> {
     let split = |path: &str| -> Vec<String> {
         path.split('/').filter(|segment| !segment.is_empty()).map(str::to_string).collect()
     };
-    if path.starts_with(VOLUMES) {
+    if has_encoded_slashes(path) {
         let decode = |segment: &String| percent_decode_str(segment).decode_utf8_lossy().into();
         return split(path).iter().map(decode).collect();
     }

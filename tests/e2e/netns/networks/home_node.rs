@@ -80,7 +80,7 @@ volumes: {data: {}, pages: {}}";
     assert!(repeated.contains("after 1 s: /fourth/web is on"), "{repeated}");
     expect("rm fourth/web --wait --timeout 3s", 4, "after 3 s: /fourth/web is on");
 
-    cluster.lab.boot(1);
+    cluster.lab.power_on(1);
     cluster.wait_for("the end of the interrupted removal", || {
         let names = cluster.lab.node(0).succeeds(&["volume", "ls", "-q"]);
         (!names.contains("first_") && names.contains("third_data")).then_some(())

@@ -15,9 +15,9 @@ use bramble_compose::{
     Cluster, Identity, Input, Options, Plan, Refusal, Request, Source, load_stored,
 };
 use bramble_core::command::Rejection;
-use bramble_core::deploy::Watch;
+use bramble_core::deploy::{Watch, awaits_lost_node};
 use bramble_core::model::{
-    AppId, DeploymentId, GroupId, LocalPaths, RevisionCause, TaskState, qualified_name,
+    AppId, DeploymentId, GroupId, LocalPaths, RevisionCause, State, TaskState, qualified_name,
 };
 use bramble_master::propose::ProposeError;
 use bramble_protocol::native::{
@@ -28,6 +28,9 @@ use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
+
+const TEARDOWN_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The deployment continues if the client disconnects.
 pub(crate) async fn up(
@@ -37,13 +40,29 @@ pub(crate) async fn up(
 ) -> Result<UpResponse, ApiError> {
     let call = call.clone();
     let deployment = async move {
-        let response = Box::pin(Up::open(&call, &op, &request).await?.run()).await?;
+        let mut up = Up::open(&call, &op, &request).await?;
+        if !op.dry_run && has_awaited_teardown(&call, &up.group).await {
+            up = Up::open(&call, &op, &request).await?;
+        }
+        let response = Box::pin(up.run()).await?;
         if response.needs.is_some() {
             call.audit.omit();
         }
         Ok(response)
     };
     tokio::spawn(deployment).await.map_err(|_| ApiError::TooManyRequests)?
+}
+
+/// Lets an interrupted `stop` or `down` finish, because its steps would make a plan stale.
+async fn has_awaited_teardown(call: &RequestContext, group: &GroupId) -> bool {
+    let is_idle = |state: &State| {
+        let mut unfinished = state.operations_of(group).filter(|(_, it)| it.outcome.is_none());
+        unfinished.all(|(_, it)| it.desired.is_up() || awaits_lost_node(state, it)).then_some(())
+    };
+    let store = &call.api().store;
+    let waits = store.read(is_idle).is_none();
+    store.wait_for(TEARDOWN_WAIT_MAX, is_idle).await;
+    waits
 }
 
 struct Up<'a> {
