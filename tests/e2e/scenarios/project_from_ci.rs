@@ -54,6 +54,14 @@ fn bound_paths_stay_as_they_are() {
     write("page", "page ");
     write("compose.yaml", &file(", './new:/new'", "later"));
     assert!(error_of(ci("deploy -p shop")).contains("as root"));
+    write("compose.yaml", &file("", "later").replace(":ro", ""));
+    node.succeeds(&[
+        "grant",
+        "create",
+        "/shop",
+        &format!("path:{}/shop/page", node.root().display()),
+    ]);
+    assert!(error_of(ci("deploy -p shop")).contains("root's permission"));
     assert_eq!(read(), "page own ci");
     succeed(here(&node, "up -d --wait"));
     assert_eq!(read(), "page own root");

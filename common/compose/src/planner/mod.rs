@@ -21,8 +21,8 @@ use crate::load::Project;
 use crate::translate::{Input, translate};
 use crate::{Build, Resources, Source, Translation};
 use bramble_core::model::{
-    AppId, LABEL_LOCAL_PATHS, LABEL_PROJECT, LABEL_REPLICATION, LABEL_WORKING_DIR, LocalPaths,
-    ProjectService, ProjectSpec,
+    AppId, LABEL_LOCAL_PATHS, LABEL_PROJECT, LABEL_WORKING_DIR, LocalPaths, ProjectService,
+    ProjectSpec,
 };
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -108,7 +108,7 @@ pub fn plan(request: Request<'_>, cluster: &Cluster) -> Result<Plan, TranslateEr
     }
     images::apply(&mut plan, request, cluster)?;
     placement::apply(&mut plan, request, cluster)?;
-    plan.replicate_anonymous_volumes();
+
     runs::apply(&mut plan, schedules, cluster)?;
     Ok(plan)
 }
@@ -135,19 +135,6 @@ impl Plan {
         names.filter(|name| protected.iter().any(|app| app.mounts_volume(name))).cloned().collect()
     }
 
-    /// An instance gets its anonymous volumes only when it is placed, so its definition must ask for their replicas.
-    fn replicate_anonymous_volumes(&mut self) {
-        for app in &mut self.apps {
-            let own = DeployedApp(app);
-            if self.protected.contains(own.id())
-                && own.has_persistent_volumes()
-                && own.label(LABEL_REPLICATION).is_none()
-            {
-                app["labels"][LABEL_REPLICATION] = "copies=2,failover=auto".into();
-            }
-        }
-    }
-
     /// Labels the apps with their project, and drafts its record.
     fn describe(
         &mut self,
@@ -171,7 +158,9 @@ impl Plan {
         for name in project.service_names().chain(project.inactive.iter().map(String::as_str)) {
             let id = AppId::new(identity.app_id(name));
             let known = recorded.services.get(&id).cloned().unwrap_or_default();
-            services.insert(id, ProjectService { name: name.into(), ..known });
+            let is_protected = self.protected.contains(id.as_str())
+                || (known.is_protected && self.app(id.as_str()).is_none());
+            services.insert(id, ProjectService { name: name.into(), is_protected, ..known });
         }
         self.spec = ProjectSpec {
             name: identity.name.clone(),

@@ -51,6 +51,9 @@ pub struct ProjectService {
     /// The TCP ports that the image exposes. In the app, a change would restart the service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub exposed: Vec<u16>,
+    /// Whether the file asks for the service's volumes to be replicated.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_protected: bool,
 }
 
 /// With `bind`, services mount local paths on the node that has them. With `copy`, deployments send the files.

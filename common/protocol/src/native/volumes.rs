@@ -17,6 +17,9 @@ pub struct VolumeView {
     pub state: VolumeState,
     /// The size, or 0 if there is none. It is not enforced for a plain volume.
     pub reserved_bytes: u64,
+    /// Whether that size is only the one with which the volume started.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub grows: bool,
     /// Size of the volume's files. `None` while its agent is unreachable.
     pub used_bytes: Option<u64>,
     /// If the app was deleted, the time at which the data will be removed unless the app is

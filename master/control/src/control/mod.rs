@@ -17,6 +17,7 @@ mod metric;
 mod offer_cache;
 mod prefetch;
 mod projects;
+mod protection;
 mod scheduler;
 mod volumes;
 
@@ -72,6 +73,7 @@ pub async fn run(control: Control, stop: CancellationToken) {
         frameworks::run(&control, &stop),
         jobs::run(&control, &stop),
         projects::run(&control, &stop),
+        protection::run(&control, &stop),
         key_expiry::run(&control, &stop),
         volumes::run(&control, &stop),
         backups::run(&control, &stop),

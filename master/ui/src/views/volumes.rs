@@ -167,7 +167,7 @@ pub(super) fn node(volume: &VolumeView) -> Markup {
 }
 
 pub(crate) fn usage(t: Language, volume: &VolumeView) -> Markup {
-    let (used, size) = (volume.used_bytes, volume.reserved_bytes);
+    let (used, size) = (volume.used_bytes, if volume.grows { 0 } else { volume.reserved_bytes });
     let amount = used.map_or("–".into(), |used| {
         if size > 0 { format::part_of(used, size) } else { format::size(used) }
     });

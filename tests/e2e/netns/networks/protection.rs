@@ -68,7 +68,7 @@ fn a_volume_without_a_size_grows() {
     let cluster = Cluster::form(1, 1);
     let node = cluster.lab.node(0);
     node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
-    let file = "x-bramble: {protect: true}\nservices: {db: {image: app, stop_signal: KILL, volumes: ['data:/d']}}\nvolumes: {data: {}}";
+    let file = "x-bramble: {protect: true}\nservices: {db: {image: app, stop_signal: KILL, volumes: ['data:/d', /anonymous]}}\nvolumes: {data: {}}";
     let file = project(node, &[("compose.yaml", file)]).join("compose.yaml");
     let output = node.bramble(&["compose", "-f", file.to_str().unwrap(), "up", "-d"]);
     assert!(
@@ -76,6 +76,13 @@ fn a_volume_without_a_size_grows() {
             && String::from_utf8_lossy(&output.stderr).contains("failover is manual"),
         "{output:?}"
     );
+    cluster.wait_for("the replica of the anonymous volume", || {
+        let volumes = node.get("/v1/bramble/volumes");
+        let is_replicated = |volume: &serde_json::Value| {
+            volume["grows"] == true && volume["replicas"][0]["state"] == "in-sync"
+        };
+        volumes.as_array().unwrap().iter().all(is_replicated).then_some(())
+    });
     let free_mib =
         || node.shell("shop/db", "df -Pm /d | awk 'NR == 2 { printf $4 }'").parse::<u64>().unwrap();
     for number in 0..4 {

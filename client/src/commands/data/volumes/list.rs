@@ -41,7 +41,9 @@ pub(super) fn table(volumes: Vec<VolumeView>) -> Table {
             }),
             or_dash(volume.host.clone()),
             state,
-            if volume.reserved_bytes == 0 && volume.named {
+            if volume.grows {
+                "auto".into()
+            } else if volume.reserved_bytes == 0 && volume.named {
                 "-".into()
             } else {
                 format_size(volume.reserved_bytes)
@@ -129,7 +131,11 @@ pub(super) async fn inspect(client: &Client, global: &GlobalArgs, name: &str) ->
             "Size",
             Some(volume.reserved_bytes)
                 .filter(|bytes| *bytes > 0)
-                .map(format_size)
+                .map(
+                    |bytes| {
+                        if volume.grows { "grows as needed".into() } else { format_size(bytes) }
+                    },
+                )
                 .unwrap_or_default(),
         ),
         ("Used", used(&volume)),

@@ -93,9 +93,7 @@ pub(super) fn plan(
     };
     let mut dangers = place(deployment, state, offers, outcome, &mut plan);
     for app in outcome.values().flatten() {
-        if let Some(what) =
-            missing_files(deployment, state, app).filter(|_| !request.options.has_local_files)
-        {
+        if let Some(what) = missing_files(deployment, state, app) {
             return Err(ApiError::Project(Refusal::NeedsDirectory(what).to_string()));
         }
         dangers.extend(uncovered_data(state, app));
@@ -241,8 +239,12 @@ fn missing_files(deployment: Deployment<'_>, state: &State, app: &App) -> Option
     let is_gone = |image: String| {
         project_of_image(&image).is_some() && !state.image_names.contains_key(&image)
     };
-    let path = unbound.or(widened).map(|path| format!("the permission to mount {path}"));
-    path.or_else(|| app.images().any(is_gone).then(|| format!("a file or an image of {}", app.id)))
+    let options = &deployment.request.options;
+    match unbound.or(widened) {
+        Some(path) if !options.binds_paths => Some(format!("root's permission to mount {path}")),
+        _ => (!options.has_local_files && app.images().any(is_gone))
+            .then(|| format!("a file or an image of {}", app.id)),
+    }
 }
 
 /// Finds a secret for which a running service would stop and then wait.

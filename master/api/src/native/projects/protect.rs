@@ -8,9 +8,10 @@ use crate::native::volumes;
 use bramble_compose::Plan;
 use bramble_core::autopilot::RaftRole;
 use bramble_core::command::AppChange;
+use bramble_core::level::Gate;
 use bramble_core::model::{
-    App, AppId, FAILOVER_VOTERS_MIN, LABEL_REPLICATION, State, Volume, VolumeFormat, VolumeId,
-    VolumeMode, VolumeRecord, is_system_path, loop_file_bytes,
+    App, AppId, FAILOVER_VOTERS_MIN, State, Volume, VolumeFormat, VolumeId, VolumeMode,
+    VolumeRecord, is_system_path, loop_file_bytes,
 };
 use bramble_core::remedy::Operation;
 use bramble_protocol::native::{ProtectedVolume, ProtectionPlan, Target, VolumeSettings};
@@ -54,6 +55,11 @@ fn needs_nodes(state: &State) -> Result<(), ApiError> {
 
 /// Adds replication to the volumes of the services that ask for it. A volume's own settings take precedence.
 pub(super) fn complete_plan(call: &RequestContext, plan: &mut Plan) -> Result<(), ApiError> {
+    if !plan.protected.is_empty()
+        && !call.api().store.read(|state| state.supports(Gate::ProjectOperations))
+    {
+        return Err(ApiError::UpgradeFirst("protected services"));
+    }
     let names = plan.protected_volumes();
     let manual = manual_failover(voters(call));
     let mut changes = false;
@@ -216,12 +222,6 @@ fn ties(app: &App) -> Vec<String> {
         ties.push(format!("{id} stays on its node, because it uses a device"));
     } else if let Some(node) = app.pinned_node().filter(|_| app.bound_paths().next().is_none()) {
         ties.push(format!("{id} stays pinned to {node}"));
-    }
-    if app.local_volumes().next().is_some()
-        && !app.labels.contains_key(LABEL_REPLICATION)
-        && app.instances > 1
-    {
-        ties.push(format!("new instances of {id} get unreplicated volumes, unless it has the label {LABEL_REPLICATION}"));
     }
     ties
 }

@@ -33,8 +33,10 @@ pub(super) struct ProjectRequest {
 pub(super) struct ApplyOptions {
     /// Only some services are deployed.
     pub partial: bool,
-    /// The client sends the local paths, and permits those that it binds.
+    /// The client sends the local paths and the built images.
     pub has_local_files: bool,
+    /// The client permits the bound paths on its node.
+    pub binds_paths: bool,
     /// Deploy even if a service does not fit, loses data or shares a volume.
     pub unchecked: bool,
     /// Replace a source that was edited in the web UI.

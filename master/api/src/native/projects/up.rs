@@ -369,6 +369,7 @@ impl<'a> Up<'a> {
         request.options = ApplyOptions {
             partial: !project.services.is_empty(),
             has_local_files: self.checkout().is_some(),
+            binds_paths: self.checkout().is_some() && !self.is_remote,
             unchecked: self.op.force,
             discard_edits: supplied.discards_edit,
             release_images: options.pull == Pull::Always,

@@ -6,6 +6,7 @@ use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
 use crate::native::agents;
+use bramble_compose::IMAGE_VOLUME_MIB;
 use bramble_core::command::{Command, NewVolume, Rejection, VolumeChange};
 use bramble_core::level::Gate;
 use bramble_core::model::{
@@ -24,12 +25,19 @@ const LABEL_BYTES_MAX: usize = 4096;
 
 /// Returns the size that a volume has once it is replicated without a new one.
 pub(crate) fn size_to_replicate(volume: &VolumeRecord, used_bytes: u64) -> u64 {
-    if lacks_size(volume) { starting_size(used_bytes) } else { volume.size_bytes }
+    if lacks_size(volume) {
+        starting_size(used_bytes).max(volume.size_bytes)
+    } else {
+        volume.size_bytes
+    }
 }
 
 /// An anonymous volume of a container has a nominal size, which does not limit it.
 fn lacks_size(volume: &VolumeRecord) -> bool {
-    volume.format == VolumeFormat::Directory && volume.size_bytes < REPLICATED_BYTES_MIN
+    let is_nominal =
+        volume.instance_of.is_some() && volume.size_bytes == IMAGE_VOLUME_MIB * BYTES_PER_MIB;
+    volume.format == VolumeFormat::Directory
+        && (volume.size_bytes < REPLICATED_BYTES_MIN || is_nominal)
 }
 
 /// Returns the size that a volume needs to be replicated, if neither it nor the request has one.
@@ -177,7 +185,7 @@ async fn create_for(
         let source = source.transpose()?;
         let current = source.as_ref().map(|(_, _, current)| *current).unwrap_or_default();
         let (size_bytes, replication) =
-            merged(&settings, (automatic.unwrap_or(current.0), current.1))?;
+            merged(&settings, (automatic.unwrap_or(0).max(current.0), current.1))?;
         replication.map(|_| check_btrfs(state)).transpose()?;
         let node = settings.node.as_deref().map(|node| agents::find(state, node)).transpose()?;
         Ok::<_, ApiError>(NewVolume {
@@ -226,7 +234,7 @@ pub(crate) async fn update(
     let (id, volume) = find_to_change(call, name)?;
     let automatic = automatic_size(call, &settings, Some(name), 0).await?;
     let (size_bytes, replication) =
-        merged(&settings, (automatic.unwrap_or(volume.size_bytes), volume.replication))?;
+        merged(&settings, (automatic.unwrap_or(0).max(volume.size_bytes), volume.replication))?;
     // The growth is set first, so that an interruption leaves no limit that nobody has chosen.
     if automatic.is_some() {
         commit(call, VolumeChange::SetGrowth { id: id.clone(), grows: true }).await?;

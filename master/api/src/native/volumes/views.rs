@@ -132,7 +132,8 @@ impl Context<'_> {
         view.last_backup = volume.backed_up_at.map(timestamp::format);
         view.named = volume.instance_of.is_none();
         (view.scope, view.labels) = (volume.scope.clone(), volume.labels.clone());
-        (view.epoch, view.reserved_bytes) = (volume.epoch, volume.size_bytes);
+        (view.epoch, view.reserved_bytes, view.grows) =
+            (volume.epoch, volume.size_bytes, volume.grows);
         view.replication = volume.replication.map(|replication| ReplicationView {
             copies: replication.copies,
             interval_seconds: replication.interval_ms / 1000,
