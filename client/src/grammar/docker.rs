@@ -9,15 +9,14 @@ const COMMANDS: &[(&str, &str)] = &[
         "system",
         "Use `bramble image prune` to free space, and `bramble volume ls` for the size of volumes",
     ),
+    ("kill", "Use `bramble stop`, or send a signal with `bramble exec TASK kill -HUP 1`"),
     ("container", "Leave that word out, as in `bramble ps`"),
     ("build", "Use `bramble compose build`, or pipe docker save into `bramble image load`"),
 ];
 
 /// A command, its flags and their replacement.
-const FLAGS: &[(&str, &str, &str)] = &[
-    ("inspect", "-f --format", "Filter the JSON with jq, or use `bramble ps --format`"),
-    ("kill", "-s --signal", "Send a signal with `bramble exec TASK kill -HUP 1`"),
-];
+const FLAGS: &[(&str, &str, &str)] =
+    &[("inspect", "-f --format", "Filter the JSON with jq, or use `bramble ps --format`")];
 
 /// Returns the message for a usage error that Docker would not have.
 pub(super) fn refusal(error: &Error, arguments: &[OsString]) -> Option<String> {

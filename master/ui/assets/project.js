@@ -8,7 +8,7 @@ import { all, ask, clearErrors, confirm, element, one, showError } from './dom.j
 /** @typedef {{ files: Texts, composeFiles: string[], variables: Texts }} Source */
 /**
  * @typedef {{ id: string, action: string, instancesBefore: number, instances: number, volumes: string[],
- *   namedVolumes?: string[], nodes?: string[] }} Change
+ *   namedVolumes?: string[], nodes?: string[], isJob?: boolean }} Change
  * @typedef {{ changes: Change[], notes: string[], warnings: string[] }} Plan
  */
 
@@ -126,7 +126,7 @@ function hasDuplicate() {
 }
 
 /** @param {Change} change */
-function describe({ id, action, instancesBefore, instances, volumes, namedVolumes = [], nodes = [] }) {
+function describe({ id, action, instancesBefore, instances, volumes, namedVolumes = [], nodes = [], isJob }) {
   const effect = action !== 'remove' && !instancesBefore && instances ? 'create' : action;
   const details =
     effect === 'remove'
@@ -138,7 +138,7 @@ function describe({ id, action, instancesBefore, instances, volumes, namedVolume
   const row = element('li', 'row', '');
   row.append(
     element('b', '', id.split('/')[2]),
-    element('span', `badge ${Object(TONES)[effect]}`, texts[effect]),
+    element('span', `badge ${Object(TONES)[effect]}`, isJob && effect === 'create' ? texts.scheduled : texts[effect]),
     element('small', '', details.filter(Boolean).join(' ')),
   );
   return row;

@@ -67,16 +67,41 @@ fn bound_paths_stay_as_they_are() {
     assert_eq!(read(), "page own root");
 }
 
+#[e2e(seconds = 20)]
+fn a_checkout_deletes_nothing_that_the_app_wrote_while_its_path_was_bound() {
+    let node = started("n1");
+    let file = format!("services: {{web: {{{SERVICE}, volumes: ['./data:/data']}}}}");
+    let checkout = node.root().join("checkout");
+    for directory in [project(&node, &[]), checkout.clone()] {
+        std::fs::create_dir_all(directory.join("data")).unwrap();
+        std::fs::write(directory.join("compose.yaml"), &file).unwrap();
+        std::fs::write(directory.join("data/config"), "1 ").unwrap();
+    }
+    succeed(here(&node, "up -d"));
+    node.shell("shop/web", "printf photo > /data/photo");
+    succeed(here(&node, "stop"));
+    succeed(here(&node, "up -d --local-paths copy"));
+    let ci = deployer(&node, &checkout);
+    for (config, result) in [("1 ", "up to date"), ("2 ", "recreated"), ("2 ", "up to date")] {
+        std::fs::write(checkout.join("data/config"), config).unwrap();
+        assert!(
+            succeed(ci("compose -p shop up -d --wait --overwrite-files")).contains(result),
+            "{config}"
+        );
+        assert_eq!(node.shell("shop/web", "cat /data/*"), format!("{config}photo"));
+    }
+}
+
 #[e2e(seconds = 25)]
 fn a_scheduled_service_and_a_one_off_run_belong_to_the_project() {
     let node = started("n1");
     let file = |dump: &str| {
         format!(
-            "services:\n  web: {{{SERVICE}, volumes: ['data:/d']}}\n{dump}volumes: {{data: {{}}}}"
+            "services:\n  web: {{{SERVICE}, volumes: ['data:/d']}}\n{dump}volumes: {{data: {{}}, dumps: {{}}}}"
         )
     };
     let dump = "  dump: {image: app, command: sh -c 'nslookup web; printf $$WORD > /d/dump', environment: [WORD=saved], \
-                volumes: ['data:/d'], x-bramble: {schedule: '0 3 1 1 *', time_zone: Asia/Seoul}}\n";
+                volumes: ['data:/d', 'dumps:/dumps'], x-bramble: {schedule: '0 3 1 1 *', time_zone: Asia/Seoul}}\n";
     let directory = project(&node, &[("compose.yaml", &file(dump))]);
     let ci = deployer(&node, &directory);
     assert!(succeed(ci("compose up -d")).contains("/shop/dump: scheduled"));
@@ -92,7 +117,9 @@ fn a_scheduled_service_and_a_one_off_run_belong_to_the_project() {
     assert!(job().unwrap()["next"].as_str().unwrap().contains("-12-31T18:00"));
     succeed(ci("job run shop/dump"));
     eventually("the run", || (job()?["last"] == "succeeded").then_some(()));
-    assert_eq!(succeed(ci("compose run --rm -T web cat /d/dump")), "saved");
+    for service in ["web", "dump"] {
+        assert_eq!(succeed(ci(&format!("compose run --rm -T {service} cat /d/dump"))), "saved");
+    }
 
     project(
         &node,

@@ -414,7 +414,13 @@ impl Volumes {
         let volumes = Vec::from_iter(self.workers.borrow().values().map(|it| it.volume.clone()));
         let oversized = volumes.into_iter().filter_map(|volume| {
             let size_bytes = volume.applied.borrow().as_ref()?.size_bytes;
-            let is_oversized = size_bytes > 0
+            // The volume of an image's VOLUME has the smallest size, which no user has chosen.
+            let nominal_bytes = if volume.id.original_name().is_none() {
+                bramble_core::model::BYTES_PER_MIB
+            } else {
+                0
+            };
+            let is_oversized = size_bytes > nominal_bytes
                 && !volume.store.is_btrfs()
                 && crate::sandboxes::bytes_up_to(&volume.store.live(), size_bytes) > size_bytes;
             is_oversized.then(|| (volume.id.clone(), size_bytes))

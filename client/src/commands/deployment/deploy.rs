@@ -111,7 +111,12 @@ async fn report(
     if global.json {
         submitted.describe_single_app(client).await?;
     }
-    let change = format!("deploying {}", submitted.pending.join(" "));
+    let apps = if submitted.pending.is_empty() {
+        "the project".into()
+    } else {
+        submitted.pending.join(" ")
+    };
+    let change = format!("deploying {apps}");
     let code = if submitted.is_done && wait.wait {
         wait::print_outcome(global, &submitted.response, &format!("{change}: done"))?
     } else {

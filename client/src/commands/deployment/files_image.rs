@@ -222,14 +222,16 @@ impl Content {
     }
 
     /// Returns the entries that `base` lacks, or all if those are most of them. The layer of a volume has the list of
-    /// its files, except for an empty directory, which stays empty as databases require.
+    /// its files, and of those that are `kept` there. An empty directory has no list, as databases require.
     ///
     /// # Errors
     /// A file cannot be read.
-    pub fn layer(&mut self, base: Option<&FilesBase>, is_volume: bool) -> Result<Layer> {
+    pub fn layer(&mut self, base: Option<&FilesBase>, kept: Option<&FileList>) -> Result<Layer> {
         // The root is in no list.
         let is_listed = self.list()?.len() + 1 == self.entries.len() && self.entries.len() > 1;
-        let (list, with_owners) = (self.list()?.clone(), self.list_with_owners()?);
+        let mut list = kept.cloned().unwrap_or_default();
+        list.extend(self.list()?.clone());
+        let with_owners = self.list_with_owners()?;
         let changes = match base {
             Some(FilesBase { list: sent, layer: None }) => Some(self.changes(sent, &list, None)),
             Some(FilesBase { list: lower, layer: Some((digest, _)) }) if is_listed => {
@@ -246,7 +248,7 @@ impl Content {
         if layer.is_complete && is_listed {
             layer.entries.push(Entry::document(BASE_LIST_NAME.into(), &with_owners));
         }
-        if is_volume && !list.is_empty() {
+        if kept.is_some() && !list.is_empty() {
             layer
                 .entries
                 .push(Entry::document(Path::new(FILES_IMAGE_ENTRY).join(SENT_FILES_NAME), &list));
@@ -378,7 +380,7 @@ mod tests {
             .iter()
             .for_each(|path| fs::remove_dir_all(root.path().join(path)).unwrap());
         write("was-directory", "3");
-        let layer = || Content::of_path(root.path()).unwrap().layer(Some(&base), false).unwrap();
+        let layer = || Content::of_path(root.path()).unwrap().layer(Some(&base), None).unwrap();
         let names = Vec::from_iter(layer().entries.iter().filter_map(Entry::path_in_volume));
         assert_eq!(names, ["a", "a/edited", "was-directory", ".wh.gone"]);
         write("large", &"y".repeat(1000));

@@ -73,11 +73,12 @@ impl LocalSources {
     pub async fn upload(
         &mut self,
         store: &ProjectImages<'_>,
-        Upload { source, image, base }: &Upload,
+        Upload { source, image, base, kept }: &Upload,
     ) -> Result<()> {
         let (content, hashed) =
             self.0.get_mut(source).context("the cluster has asked for unknown files")?;
-        let layer = content.layer(base.as_ref(), matches!(source, FilesSource::Copied(_)))?;
+        let layer = content
+            .layer(base.as_ref(), matches!(source, FilesSource::Copied(_)).then_some(kept))?;
         let what = match source {
             FilesSource::Text(_) => "a config",
             FilesSource::Mounted(path) | FilesSource::Copied(path) | FilesSource::Bound(path) => {

@@ -41,6 +41,12 @@ fn schedule(extension: &Node, location: &str) -> Result<Option<Schedule>, Transl
         let node = extension.get(key).filter(|node| node.value != yaml::Value::Null);
         node.map(|node| node.text().ok_or_else(invalid)).transpose()
     };
+    if extension.get("timezone").is_some() {
+        return Err(TranslateError::at(
+            &format!("{location}.timezone"),
+            "unknown key: write time_zone",
+        ));
+    }
     let (rule, time_zone) = match (text("schedule")?, text("time_zone")?) {
         (Some(rule), time_zone) => (rule, time_zone.unwrap_or_default()),
         (None, None) => return Ok(None),
@@ -52,10 +58,10 @@ fn schedule(extension: &Node, location: &str) -> Result<Option<Schedule>, Transl
         let key =
             if matches!(error, jobs::ScheduleError::Zone(_)) { "time_zone" } else { "schedule" };
         let text = error.to_string();
-        let problem = text.split_once(": ").filter(|(field, _)| field.starts_with("schedule"));
+        let prefixes = ["schedule: ", "scheduleTimeZone: ", "schedule "];
         return Err(TranslateError::at(
             &format!("{location}.{key}"),
-            problem.map_or(&*text, |it| it.1),
+            prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)).unwrap_or(&text),
         ));
     }
     Ok(Some(Schedule { rule: rule.into(), time_zone: time_zone.into() }))

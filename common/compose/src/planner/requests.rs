@@ -46,7 +46,7 @@ impl PlannedVolume {
         }
         (!self.settings.is_empty()
             || self.from.is_some()
-            || (self.local_path.is_some() && !self.exists))
+            || ((self.local_path.is_some() || self.is_of_job) && !self.exists))
             .then_some(settings)
     }
 }

@@ -55,6 +55,9 @@ impl Plan {
     fn take_app(&mut self, id: &str) -> Option<Value> {
         let index = self.definitions().position(|app| app.id() == id)?;
         let mut app = self.apps.remove(index);
+        for (name, volume) in &mut self.resources.volumes {
+            volume.is_of_job |= DeployedApp(&app).mounts_volume(name);
+        }
         if let Some(volumes) = app["container"].get_mut("volumes").and_then(Value::as_array_mut) {
             volumes.retain(|volume| volume["persistent"].is_null());
         }

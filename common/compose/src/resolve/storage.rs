@@ -51,6 +51,8 @@ pub struct PlannedVolume {
     pub seed: Option<String>,
     /// The local path that the volume stands for, whether or not it exists.
     pub local_path: Option<String>,
+    /// Whether a job mounts it, which would create it outside the project's group.
+    pub is_of_job: bool,
 }
 
 /// Local files that an app mounts. The mount has no `name` until their image is known.

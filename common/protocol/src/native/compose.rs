@@ -158,6 +158,9 @@ pub struct Upload {
     pub image: String,
     /// The files that need not be sent.
     pub base: Option<FilesBase>,
+    /// The entries that the list of a copied path has besides the client's.
+    #[serde(default)]
+    pub kept: FileList,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -64,6 +64,13 @@ pub(super) async fn put(
     body: &Value,
     dry_run: bool,
 ) -> Result<(), ApiError> {
+    // The JSON of a job cannot describe a service's container, which it would replace.
+    let name = JobName::new(body["name"].as_str().unwrap_or_default());
+    if name.service().is_some() && find(call, name.as_str()).is_ok() {
+        let problem =
+            "this job is a service of a Compose project. Change it in the project's files";
+        return Err(ApiError::NotValid { details: vec![FieldError::new("/name", problem)] });
+    }
     let dialect = match &call.path {
         path if path.starts_with(CHRONOS2_PREFIX) => Dialect::Chronos2,
         path if path.starts_with(NATIVE_PREFIX) => Dialect::Native,
@@ -106,6 +113,12 @@ pub(super) async fn start(
 ) -> Result<InstanceId, ApiError> {
     let record = find(call, name)?;
     let extra_args = arguments.filter(|arguments| !arguments.trim().is_empty());
+    if extra_args.is_some() && record.job.name.service().is_some() {
+        return Err(ApiError::Argument(
+            "the job of a service takes no arguments. Use `bramble compose run SERVICE COMMAND`"
+                .into(),
+        ));
+    }
     let app = extra_args.map(|arguments| Box::new(with_arguments(&record.job, arguments)));
     let name = record.job.name.clone();
     let committed = change::commit(call, Command::RunJob { name, app }).await?;

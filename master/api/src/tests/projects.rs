@@ -45,6 +45,19 @@ async fn mode(node: &Node) -> Value {
 }
 
 #[tokio::test]
+async fn only_its_project_defines_the_job_of_a_service() {
+    let node = node().await;
+    let file = format!("{FILE}    x-bramble: {{schedule: '0 3 * * *'}}\n");
+    let response = submit(&node, &draft(&node, &file, "first").await).await;
+    assert_eq!(response.status, 200, "{response:?}");
+    let path = "/v1/bramble/jobs/shop%2Fweb";
+    let response = root(&node, "PUT", path, &json!({"command": "id"})).await;
+    assert!(response.text.contains("project's files"), "{response:?}");
+    let job = root(&node, "PATCH", path, &json!({"disabled": true})).await.json();
+    assert_eq!((&job["image"], &job["disabled"]), (&json!("web"), &json!(true)), "{job}");
+}
+
+#[tokio::test]
 async fn the_second_of_two_edits_changes_nothing() {
     let node = node().await;
     deploy(&node, "first").await;

@@ -4,7 +4,9 @@
 use super::Control;
 use bramble_core::autopilot::RaftRole;
 use bramble_core::command::{Command, VolumeChange};
-use bramble_core::model::{FAILOVER_VOTERS_MIN, ReplicationOptions, State, VolumeRecord};
+use bramble_core::model::{
+    FAILOVER_VOTERS_MIN, ReplicationOptions, State, VolumeRecord, starting_size,
+};
 use bramble_core::state_machine::check_volume_change;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -53,8 +55,11 @@ fn conversions(state: &State, voters: usize) -> Vec<VolumeChange> {
     };
     let mut changes = Vec::new();
     for (id, volume) in state.volumes.iter().filter(|(_, volume)| is_due(volume)) {
-        let update =
-            VolumeChange::Update { id: id.clone(), size_bytes: volume.size_bytes, replication };
+        let update = VolumeChange::Update {
+            id: id.clone(),
+            size_bytes: volume.size_bytes.max(starting_size(0)),
+            replication,
+        };
         if check_volume_change(state, &update).is_ok() {
             changes.extend([VolumeChange::SetGrowth { id: id.clone(), grows: true }, update]);
         }

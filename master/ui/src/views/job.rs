@@ -56,7 +56,9 @@ fn definition(context: &Context<'_>, record: &JobRecord) -> Markup {
     let json =
         format::json(&serde_json::to_string_pretty(&JobView::of(record)).unwrap_or_default());
     html! {
-        @if record.job.trigger == Trigger::Single || !jobs::may_change(context, record) {
+        @if let Some(editor) = jobs::project_editor(record) {
+            p { a.button href=(editor) { (t.edit_project()) } }
+        } @else if record.job.trigger == Trigger::Single || !jobs::may_change(context, record) {
             pre.card tabindex="0" { (json) }
         } @else {
             @let route = op::Route::from(op::PutJob::new(record.job.name.as_str()));

@@ -9,7 +9,7 @@ use crate::context::{Context, View};
 use crate::texts::Language;
 use crate::{format, links};
 use bramble_core::model::{JobRecord, Outcome, Role, Rule, Trigger};
-use bramble_protocol::chronos::{JobView, schedule};
+use bramble_protocol::chronos::schedule;
 use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::{Value, json};
@@ -80,21 +80,26 @@ pub(super) fn run_now(t: Language, record: &JobRecord) -> Action<'static> {
     Action::new(t.run_now(), op::StartRun::new(record.job.name.as_str()))
 }
 
+/// Returns the URL at which the job of a scheduled service is edited.
+pub(super) fn project_editor(record: &JobRecord) -> Option<String> {
+    Some(format!("/ui/compose/{}", record.job.name.service()?.segments().next()?))
+}
+
 /// The menu entries of a job.
 pub(super) fn actions(context: &Context<'_>, record: &JobRecord) -> Markup {
     let t = context.t;
     let job = &record.job;
-    let mut toggled = json!(JobView::of(record));
-    toggled["disabled"] = Value::Bool(!job.disabled);
+    let editor = project_editor(record)
+        .unwrap_or_else(|| format!("{}?tab=configuration", links::job_url(job.name.as_str())));
     html! {
         @if context.state.has_run(&job.name) {
             (Action::delete(t.stop_runs(), op::StopRuns::new(job.name.as_str()), job.name.as_str(),
                 t.confirm_kill_runs()).item())
         }
         @if job.trigger != Trigger::Single {
-            a href={ (links::job_url(job.name.as_str())) "?tab=configuration" } { (t.edit()) }
-            (Action::new(if job.disabled { t.enable() } else { t.disable() }, op::PutJob::new(job.name.as_str()))
-                .body(&toggled).item())
+            a href=(editor) { (t.edit()) }
+            (Action::new(if job.disabled { t.enable() } else { t.disable() }, op::ChangeJob::new(job.name.as_str()))
+                .body(&json!({"disabled": !job.disabled})).item())
         }
         (Action::delete(t.delete(), op::RemoveJob::new(job.name.as_str()), job.name.as_str(), t.confirm_remove_job()).then("/ui/jobs")
             .item())
@@ -157,7 +162,10 @@ pub(super) fn next(record: &JobRecord) -> Markup {
 pub(super) fn command(record: &JobRecord) -> String {
     let job = &record.job;
     let parts = [format::image(&job.app).unwrap_or_default(), &job.command].into_iter();
-    let parts = parts.chain(job.arguments.iter().map(String::as_str));
+    // A service has its command only in its definition.
+    let arguments =
+        job.app.args.as_ref().filter(|_| job.name.service().is_some()).unwrap_or(&job.arguments);
+    let parts = parts.chain(arguments.iter().map(String::as_str));
     parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
 }
 

@@ -1,6 +1,6 @@
 //! One Compose project: its services, logs and revisions.
 
-use super::{app, apps};
+use super::{app, apps, jobs};
 use crate::components::{
     Action, Header, Table, Tone, badge, condition, empty, facts, log_viewer, menu, section, tabs,
     time,
@@ -9,7 +9,9 @@ use crate::context::{Context, View};
 use crate::{alerts, format, links};
 use bramble_core::alerts::AlertSubject;
 use bramble_core::condition::Health;
-use bramble_core::model::{AppId, AppRecord, GroupId, ProjectRecord, RevisionCause, Role};
+use bramble_core::model::{
+    AppId, AppRecord, GroupId, JobRecord, ProjectRecord, RevisionCause, Role,
+};
 use bramble_protocol::native::{ControlAction, ControlRequest, ProjectSelector, Target};
 use bramble_protocol::operations as op;
 use maud::{Markup, html};
@@ -22,6 +24,8 @@ struct Project<'a> {
     /// `None` until a project of an earlier version is deployed again.
     record: Option<&'a ProjectRecord>,
     services: Vec<&'a Health<'a>>,
+    /// The services that have a schedule.
+    jobs: Vec<&'a JobRecord>,
     may_operate: bool,
 }
 
@@ -33,7 +37,9 @@ pub(crate) fn view(context: &Context<'_>, id: &str) -> Option<View> {
         .map(|record| record.spec.name.as_str())
         .or_else(|| state.services_of(&group).find_map(|app| app.policy().project()))?;
     let services = state.services_of(&group).filter_map(|app| context.health(&app.id)).collect();
-    let project = Project { id, record, services, may_operate: request.may(Role::Deploy, id) };
+    let jobs = state.scheduled_services(&group).collect();
+    let project =
+        Project { id, record, services, jobs, may_operate: request.may(Role::Deploy, id) };
     let mut counts = BTreeMap::new();
     for health in &project.services {
         *counts.entry(condition(t, health.condition).0).or_default() += 1;
@@ -63,6 +69,7 @@ pub(crate) fn view(context: &Context<'_>, id: &str) -> Option<View> {
         @match request.get("tab") {
             "logs" => (logs),
             "revisions" => (revisions(context, &project)),
+            _ if project.services.is_empty() && !project.jobs.is_empty() => (overview(context, &project)),
             _ if project.services.is_empty() => (empty(t.no_services(), t.no_services_hint(), html! {})),
             _ => { (overview(context, &project)) (logs) },
         }
@@ -70,7 +77,7 @@ pub(crate) fn view(context: &Context<'_>, id: &str) -> Option<View> {
     Some(View::new(name, content))
 }
 
-fn actions(context: &Context<'_>, Project { id, services, .. }: &Project<'_>) -> Markup {
+fn actions(context: &Context<'_>, Project { id, services, jobs, .. }: &Project<'_>) -> Markup {
     let t = context.t;
     let (stopped, running): (Vec<&AppRecord>, Vec<_>) = services
         .iter()
@@ -81,14 +88,11 @@ fn actions(context: &Context<'_>, Project { id, services, .. }: &Project<'_>) ->
         let request = ControlRequest { target: Target::Project(Box::new(selector)), action };
         Action::new(label, op::ControlServices::new()).body(&json!(request))
     };
-    let has_jobs =
-        context.state.scheduled_services(&GroupId::new(format!("/{id}"))).next().is_some();
+
     let update = Action::new(t.update_images(), op::UpdateAppImages::new(id).pull(true))
         .confirm(id, t.confirm_update_project());
-    let removal = match services.len() {
-        0 if !has_jobs => {
-            Action::delete(t.delete(), op::RemoveProject::new(id), id, t.confirm_forget())
-        }
+    let removal = match services.len() + jobs.len() {
+        0 => Action::delete(t.delete(), op::RemoveProject::new(id), id, t.confirm_forget()),
         count => control(
             t.remove_services(),
             ControlAction::Down { volumes: false, remove_orphans: true },
@@ -97,11 +101,11 @@ fn actions(context: &Context<'_>, Project { id, services, .. }: &Project<'_>) ->
         .destructive(),
     };
     html! {
-        @if !stopped.is_empty() { (control(t.start(), ControlAction::Start).button()) }
-        @if !running.is_empty() {
+        @if !stopped.is_empty() || jobs.iter().any(|record| record.job.disabled) { (control(t.start(), ControlAction::Start).button()) }
+        @if !running.is_empty() || jobs.iter().any(|record| !record.job.disabled) {
             (control(t.stop(), ControlAction::Stop).confirm(id, t.confirm_stop_project()).button())
-            (update.button())
         }
+        @if !running.is_empty() { (update.button()) }
         a.button.primary href={ "/ui/compose/" (id) } { (t.edit()) }
         (menu(t.more_actions(), removal.then("/ui/apps").item()))
     }
@@ -148,8 +152,22 @@ fn overview(context: &Context<'_>, project: &Project<'_>) -> Markup {
     alerts.retain(|alert| matches!(&alert.subject, AlertSubject::App(id) if id.segments().next() == Some(project.id)));
     html! {
         @if !alerts.is_empty() { (alerts::list(context, &alerts)) }
-        (section(t.services(), html! {}, table.finish(t)))
+        @if !table.is_empty() { (section(t.services(), html! {}, table.finish(t))) }
+        @if !project.jobs.is_empty() { (section(t.jobs(), html! {}, scheduled(context, project))) }
     }
+}
+
+fn scheduled(context: &Context<'_>, project: &Project<'_>) -> Markup {
+    let t = context.t;
+    let mut table = Table::new(&[t.name(), t.status(), t.schedule(), t.next_run()]);
+    for record in &project.jobs {
+        let (name, (tone, label)) = (record.job.name.as_str(), jobs::status(context, record));
+        table.row(
+            name,
+            [links::job(name), badge(tone, label), jobs::trigger(t, record), jobs::next(record)],
+        );
+    }
+    table.finish(t)
 }
 
 fn revisions(context: &Context<'_>, project: &Project<'_>) -> Markup {

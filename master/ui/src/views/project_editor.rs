@@ -23,7 +23,7 @@ pub(crate) fn view(context: &Context<'_>, name: &str) -> Option<View> {
         "create": t.plan_create(), "restart": t.plan_restart(), "update": t.plan_update(), "scale": t.plan_scale(),
         "remove": t.plan_remove(), "unchanged": t.plan_unchanged(), "node": t.node(), "fix": t.fix_errors(),
         "retained": t.persistent_volumes_retained(), "kept": t.named_volumes_kept(), "review": t.review_changes(),
-        "overwrite": t.edited_meanwhile(), "duplicate": t.duplicate_name(),
+        "scheduled": t.scheduled(), "overwrite": t.edited_meanwhile(), "duplicate": t.duplicate_name(),
     });
     let content = html! {
         (Header { title, parents, ..Header::default() })

@@ -15,8 +15,8 @@ use bramble_io::file_list::{DIRECTORY, compare, differing, list_id};
 use bramble_net::{read_chunked, write_chunked};
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::native::{
-    CopiedFiles, FileList, FilesBase, FilesSource, HashedFiles, ImageView, LocalFiles, PathKind,
-    UpRequest, Upload, VolumeFiles,
+    CopiedFiles, FileList, FilesBase, FilesSource, HashedFiles, ImageView, ListedFile, LocalFiles,
+    PathKind, UpRequest, Upload, VolumeFiles,
 };
 use bramble_protocol::volume::VolumeRequest;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +27,10 @@ pub(super) const RETAINED_BYTES_MAX: u64 = 64 << 20;
 const PATHS_SHOWN_MAX: usize = 20;
 /// Ends the tag of an image that may have two layers, which cannot fill a new volume.
 const LAYERED: &str = "-layered";
+
+/// Marks a volume that began as a copy of a bound directory. Its list has the app's own files, which a checkout
+/// lacks, so no deployment deletes from it.
+pub(super) const VOLUME_LABEL_WAS_BOUND: &str = "bramble.was-bound";
 
 pub(super) struct Files<'a> {
     pub call: &'a RequestContext,
@@ -182,7 +186,12 @@ impl Files<'_> {
                 "no connected node has kept {image}. Nothing was changed. Try again"
             )));
         }
-        sent.uploads.push(Upload { source: hashed.source.clone(), image: image.into(), base });
+        sent.uploads.push(Upload {
+            source: hashed.source.clone(),
+            image: image.into(),
+            base,
+            kept: FileList::new(),
+        });
         Ok(())
     }
 
@@ -309,8 +318,10 @@ fn shown(source: &str, is_file: bool, paths: &[&String]) -> String {
 
 /// Returns whether a local path stands in for the one that was sent, such as an empty directory or mount point.
 fn is_placeholder(sent: &FileList, local: &FileList, has_moved: bool) -> bool {
-    let files = local.iter().filter(|(_, file)| file.content != DIRECTORY);
-    files.map(|(path, _)| path).all(|path| has_moved && !sent.contains_key(path))
+    let is_file = |(_, file): &(&String, &ListedFile)| file.content != DIRECTORY;
+    let (kept, gone): (Vec<_>, Vec<_>) =
+        sent.iter().filter(is_file).partition(|(path, _)| local.contains_key(*path));
+    local.iter().find(is_file).is_none() || (has_moved && gone.len() > kept.len())
 }
 
 /// A local path whose volume exists. The files that the app has written stay.
@@ -339,6 +350,10 @@ impl Update<'_> {
         let is_unchanged = earlier.is_some_and(|earlier| earlier.list_id == hashed.list_id);
         sent.copied.extend(earlier.map(|earlier| (name.clone(), earlier.clone())));
         let Some(owner) = volume.node.as_ref().filter(|_| volume.seed.is_none()) else {
+            if !is_unchanged && volume.labels.contains_key(VOLUME_LABEL_WAS_BOUND) {
+                sent.warnings.push(format!("changes to {path} are not sent, because the volume {name} is still being filled"));
+                return Ok(());
+            }
             // No task has used the volume yet, so nothing can conflict.
             return if is_unchanged {
                 Ok(())
@@ -378,6 +393,39 @@ impl Update<'_> {
             sent.differences.push((hashed.source.clone(), listed));
             return Ok(());
         }
+        let mut kept = listed.clone();
+        kept.retain(|path, _| {
+            volume.labels.contains_key(VOLUME_LABEL_WAS_BOUND) && !local.contains_key(path)
+        });
+        if kept.is_empty() {
+            return self.change(sent, owner, (listed, local), has_list, has_moved).await;
+        }
+        local.extend(kept.clone());
+        if local == listed {
+            sent.pending.extend(volume.pending_files.iter().map(|_| (name.clone(), None)));
+            return Ok(());
+        }
+        let id = list_id(&local);
+        let hashed =
+            &HashedFiles { tag: format!("{}{id}", hashed.tag), list_id: id, ..(*hashed).clone() };
+        let update = Update { hashed, id: self.id.clone(), volume: volume.clone(), ..*self };
+        let earlier_uploads = sent.uploads.len();
+        update.change(sent, owner, (listed, local), has_list, has_moved).await?;
+        sent.uploads[earlier_uploads..].iter_mut().for_each(|upload| upload.kept.clone_from(&kept));
+        Ok(())
+    }
+
+    /// Plans the change from the volume's list to the local one.
+    async fn change(
+        &self,
+        sent: &mut Sent,
+        owner: &AgentId,
+        (listed, local): (FileList, FileList),
+        has_list: bool,
+        has_moved: bool,
+    ) -> Result<(), ApiError> {
+        let (path, name) = (self.path, &self.volume.name);
+        let overwrites = self.files.request.options.overwrite_files;
         if !self.files.has_operations() {
             return Err(ApiError::UpgradeFirst("changes to the files of a writable local path"));
         }
@@ -415,7 +463,7 @@ impl Update<'_> {
         let deleted = Vec::from_iter(changes.iter().filter(is_deleted).map(|(path, _)| path));
         if !deleted.is_empty() && !overwrites && is_placeholder(&listed, &local, has_moved) {
             return Err(ApiError::Project(format!(
-                "{path} has none of the files that were sent for it, so they would be deleted from the volume {name}: \
+                "{path} has few or none of the files that were sent for it, so they would be deleted from the volume {name}: \
                  {}. Nothing was changed. Get them with `bramble cp`, or add --overwrite-files to delete them",
                 self.shown(&deleted)
             )));
@@ -487,7 +535,6 @@ impl Update<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bramble_protocol::native::ListedFile;
 
     #[test]
     fn a_path_without_the_sent_files_is_a_placeholder() {

@@ -10,8 +10,8 @@ use bramble_core::autopilot::RaftRole;
 use bramble_core::command::AppChange;
 use bramble_core::level::Gate;
 use bramble_core::model::{
-    App, AppId, FAILOVER_VOTERS_MIN, State, Volume, VolumeFormat, VolumeId, VolumeMode,
-    VolumeRecord, is_system_path, loop_file_bytes,
+    App, AppId, FAILOVER_VOTERS_MIN, REPLICATION_INTERVAL_DEFAULT_MS, State, Volume, VolumeFormat,
+    VolumeId, VolumeMode, VolumeRecord, is_system_path, loop_file_bytes,
 };
 use bramble_core::remedy::Operation;
 use bramble_protocol::native::{ProtectedVolume, ProtectionPlan, Target, VolumeSettings};
@@ -128,7 +128,7 @@ pub(crate) async fn protect(
     }
     if !plan.bound_paths.is_empty() {
         plan.notes.push(
-            "the project changes to copy mode, and stops while its bound paths are copied. Later changes to them reach \
+            "the project changes to copy mode, and stops while its bound paths are copied. Later changes to them, but no deletions, reach \
              the services with the next deployment".into(),
         );
     }
@@ -183,6 +183,13 @@ pub(crate) async fn protect(
             "tasks with these volumes stop while their node cannot reach a quorum of masters"
                 .into(),
         );
+    }
+    if !(plan.volumes.is_empty() && plan.bound_paths.is_empty()) {
+        plan.notes.push(format!(
+            "a failover loses the writes since the last replication round, which by default is up to {} minutes. \
+             Shorten that with `bramble volume update NAME --interval 30s`",
+            REPLICATION_INTERVAL_DEFAULT_MS / 60_000
+        ));
     }
     plan.warnings.extend(manual);
     plan.restarts = !restarts.is_empty();

@@ -25,12 +25,11 @@ pub(super) struct Opened {
 }
 
 pub(super) fn translation_error(error: TranslateError) -> ApiError {
-    let remedy = error.remedy();
-    let error = match error {
-        TranslateError::Refused(refusal) => ApiError::Project(refusal.to_string()),
-        error => ApiError::Project(format!("translation failed: {error}")),
-    };
-    if remedy == <_>::default() { error } else { error.with_remedy(remedy) }
+    match error {
+        TranslateError::Refused(_) => error.into(),
+        _ if error.remedy() != <_>::default() => error.into(),
+        _ => ApiError::Project(format!("translation failed: {error}")),
+    }
 }
 
 fn name_of(selector: &ProjectSelector) -> Result<&str, ApiError> {

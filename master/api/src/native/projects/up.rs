@@ -3,7 +3,7 @@
 
 use super::apply::Deployment;
 use super::contents::Contents;
-use super::local_files::{Files, Sent};
+use super::local_files::{Files, Sent, VOLUME_LABEL_WAS_BOUND};
 use super::request::{ApplyOptions, ProjectRequest};
 use super::selection::{Opened, open, translation_error};
 use super::{edit, group_of, protect};
@@ -429,9 +429,17 @@ impl<'a> Up<'a> {
             dry_run: true,
         };
         let identity = self.opened.identity.clone();
+        let was_bound = self
+            .cluster
+            .record(&identity.group)
+            .is_some_and(|spec| spec.local_paths == LocalPaths::Bind)
+            || self.cluster.bound_paths(&identity.group).next().is_some();
         let volumes = Vec::from_iter(plan.resources.volumes.iter().filter_map(|(name, volume)| {
             let mut settings = volume.request(name, Some(&identity))?;
             settings.seed = sent.seeds.get(name).map(|(image, _)| image.clone());
+            if was_bound && settings.seed.is_some() {
+                settings.labels.insert(VOLUME_LABEL_WAS_BOUND.into(), "true".into());
+            }
             Some((name, volume, settings))
         }));
         let is_on_only_node = self.options.own_node.is_some() && !self.cluster.has_several_nodes;

@@ -6,7 +6,7 @@ use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
 use crate::native::agents;
-use bramble_compose::IMAGE_VOLUME_MIB;
+
 use bramble_core::command::{Command, NewVolume, Rejection, VolumeChange};
 use bramble_core::level::Gate;
 use bramble_core::model::{
@@ -20,6 +20,8 @@ use bramble_master::propose::ProposeError;
 use bramble_protocol::native::VolumeView;
 use bramble_protocol::native::{VolumeSettings, VolumeState};
 
+/// The size that the translation of a Compose file gives an anonymous volume.
+const ANONYMOUS_VOLUME_BYTES: u64 = 1024 * BYTES_PER_MIB;
 /// Maximum size of a volume's label keys and values together, and of its seed's name.
 const LABEL_BYTES_MAX: usize = 4096;
 
@@ -34,8 +36,7 @@ pub(crate) fn size_to_replicate(volume: &VolumeRecord, used_bytes: u64) -> u64 {
 
 /// An anonymous volume of a container has a nominal size, which does not limit it.
 fn lacks_size(volume: &VolumeRecord) -> bool {
-    let is_nominal =
-        volume.instance_of.is_some() && volume.size_bytes == IMAGE_VOLUME_MIB * BYTES_PER_MIB;
+    let is_nominal = volume.instance_of.is_some() && volume.size_bytes == ANONYMOUS_VOLUME_BYTES;
     volume.format == VolumeFormat::Directory
         && (volume.size_bytes < REPLICATED_BYTES_MIN || is_nominal)
 }
