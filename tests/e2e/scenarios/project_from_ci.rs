@@ -82,12 +82,10 @@ fn a_checkout_deletes_nothing_that_the_app_wrote_while_its_path_was_bound() {
     succeed(here(&node, "stop"));
     succeed(here(&node, "up -d --local-paths copy"));
     let ci = deployer(&node, &checkout);
-    for (config, result) in [("1 ", "up to date"), ("2 ", "recreated"), ("2 ", "up to date")] {
+    for (config, restarts) in [("1 ", false), ("2 ", true), ("2 ", false)] {
         std::fs::write(checkout.join("data/config"), config).unwrap();
-        assert!(
-            succeed(ci("compose -p shop up -d --wait --overwrite-files")).contains(result),
-            "{config}"
-        );
+        let summary = succeed(ci("compose -p shop up -d --wait --overwrite-files"));
+        assert_eq!(summary.contains("recreated"), restarts, "{config}: {summary}");
         assert_eq!(node.shell("shop/web", "cat /data/*"), format!("{config}photo"));
     }
 }
