@@ -48,6 +48,11 @@ pub enum Refusal {
     )]
     OtherServices { group: String },
     #[error(
+        "the Compose file in {directory} may be that of another project than {group}. Run the command in a directory \
+         without one, or name the file with -f"
+    )]
+    OtherFiles { group: String, directory: String },
+    #[error(
         "/{group} has data and was deployed from {directory}, so it may be another project. To update it, \
          add `--project-name {group}`; to deploy separately, set `name` in the file"
     )]
@@ -80,7 +85,7 @@ pub enum Refusal {
     )]
     HasCopies { all: String, first: String },
     #[error(
-        "the project's services still mount the paths that would be copied. Run `{}` first", self.remedy()
+        "the project's services still write to the paths that would be copied. Run `{}` first", self.remedy()
     )]
     BindsInUse,
     #[error("{0} is not in the cluster. Run `{remedy}` in the project's directory", remedy = self.remedy())]

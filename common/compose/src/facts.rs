@@ -1,13 +1,13 @@
 //! Derives the facts about a cluster from the API's views, which a client fetches and a master has at hand.
 
 use crate::cluster::{Cluster, ExistingVolume, NodeFacts, Storage};
+use crate::definition::Definition;
 use bramble_core::model::{Permission, ROLE_ANY};
 use bramble_protocol::native::{AgentView, Projects, Tunnels, VolumeState, VolumeView};
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub struct Facts {
-    pub apps: Vec<Value>,
+    pub apps: Vec<Definition>,
     /// The IDs of each task's app and agent.
     pub tasks: Vec<(String, String)>,
     pub agents: Vec<AgentView>,

@@ -2,10 +2,12 @@
 //!
 //! The stages are folders. `load` combines the files of a Compose project, and reports the keys that have no effect.
 //! `draft` turns each container into an `AppDraft` by applying `docker run` options, to which Compose keys are mapped.
-//! `resolve` gives the drafts their volumes, networks and routes. `translate` checks the result, and `planner` completes it.
+//! `resolve` gives the drafts their volumes, networks and routes. `translate` checks the result, and `planner` completes it
+//! as a `Definition`, the type in which it also sees the deployed apps.
 //! This crate performs no I/O of its own.
 
 mod cluster;
+mod definition;
 mod draft;
 mod error;
 mod facts;
@@ -18,6 +20,7 @@ mod syntax;
 mod translate;
 
 pub use cluster::{Cluster, ExistingVolume, PathUse, Storage, source_path};
+pub use definition::Definition;
 pub use draft::build::Build;
 pub use draft::declaration::{SecretUpload, Source};
 pub use draft::extension::Schedule;
@@ -25,9 +28,7 @@ pub use error::{Refusal, TranslateError};
 pub use facts::Facts;
 pub use load::stored::{load_sent, load_stored, position};
 pub use load::{Lookup, Project, ReadFile, Sources, parse_env_file};
-pub use planner::revisions::{
-    follow_replaced_node, keep_persistent_volumes, mounts_volume, was_rebuilt, writes_data_of,
-};
+
 pub use planner::{Identity, Naming, Options, Plan, Request, ScheduledService, plan};
 pub use resolve::image_volumes::{IMAGE_VOLUME_MIB, missing_image_volumes};
 pub use resolve::port_checks::check_start;
@@ -44,7 +45,7 @@ use resolve::{
 };
 use syntax::{ids, yaml};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Translated apps, with notes for the user.
@@ -68,26 +69,6 @@ pub struct Translation {
     pub schedules: BTreeMap<String, Schedule>,
     /// The apps that ask for their volumes to be replicated.
     pub protected: BTreeSet<String>,
-}
-
-impl Translation {
-    /// Builds the definition to send to the API: a single app as is, several apps in the same group
-    /// as that group, and any others as an array.
-    pub fn definition(mut apps: Vec<Value>) -> Value {
-        if apps.len() == 1 {
-            return apps.remove(0);
-        }
-        let parent = |app: &Value| {
-            let id = app.get("id").and_then(Value::as_str).unwrap_or_default();
-            id.rsplit_once('/').map_or_else(String::new, |(parent, _)| parent.to_string())
-        };
-        let group = apps.first().map(parent).unwrap_or_default();
-        if !group.is_empty() && apps.iter().all(|app| parent(app) == group) {
-            json!({ "id": group, "apps": apps })
-        } else {
-            Value::Array(apps)
-        }
-    }
 }
 
 /// The arguments of `docker run`, parsed but not translated.
@@ -123,9 +104,9 @@ pub fn project_id(name: &str) -> String {
 ///
 /// # Errors
 /// The file cannot be parsed or is invalid. The message gives the location.
-pub fn services(project: &Project, name: &str) -> Result<Vec<Value>, TranslateError> {
+pub fn services(project: &Project, name: &str) -> Result<Vec<Definition>, TranslateError> {
     let (drafts, _) = compose::translate(project, name, None)?;
-    Ok(drafts.iter().map(AppDraft::json).collect())
+    drafts.iter().map(|draft| Definition::translated(&draft.json())).collect()
 }
 
 /// Returns the images that a project builds.
@@ -201,7 +182,7 @@ fn finish(
 ) -> Result<Translated, TranslateError> {
     shared_network::resolve(&mut drafts, cluster)?;
     let resources = storage::resolve(&mut drafts, cluster)?;
-    lifecycle::apply(&mut drafts, input.is_project());
+    lifecycle::apply(&mut drafts, input.is_project(), cluster);
     drafts.iter_mut().for_each(|draft| docker_socket::apply(draft, cluster));
     let always_pulled = drafts.iter().filter(|draft| draft.pull);
     let always_pulled = always_pulled.map(|draft| draft.image.clone()).collect();

@@ -30,6 +30,10 @@ fn run_line(line: &str) -> Result<Translation, TranslateError> {
     planned(Input::RunLines(line), &cluster())
 }
 
+fn typed(apps: &[Value]) -> Vec<crate::Definition> {
+    apps.iter().map(|app| crate::Definition::translated(app).unwrap()).collect()
+}
+
 fn cluster() -> Cluster {
     Cluster { api_port: Some(8080), ..Cluster::default() }
 }

@@ -1,6 +1,7 @@
 //! Translates an input, and checks the result against the cluster.
 
-use crate::cluster::{Cluster, DeployedApp};
+use crate::cluster::Cluster;
+use crate::definition::Definition;
 use crate::draft::app::AppDraft;
 use crate::error::TranslateError;
 use crate::load::Project;
@@ -116,10 +117,10 @@ fn unknown_links(drafts: &[AppDraft], cluster: &Cluster) -> Vec<String> {
     let mut notes = Vec::new();
     for draft in drafts.iter().filter(|draft| !draft.memberships.is_empty()) {
         for (target, _) in &draft.links {
-            let is_target = |app: &DeployedApp<'_>| {
+            let is_target = |app: &&Definition| {
                 app.group_and_name().1 == ids::part(target)
                     && app
-                        .networks()
+                        .network_names()
                         .any(|name| draft.memberships.iter().any(|own| own.name == name))
             };
             let is_in_input = drafts.iter().any(|other| other.names().any(|name| name == target));
@@ -144,7 +145,7 @@ fn name_conflicts(drafts: &[AppDraft], cluster: &Cluster) -> BTreeSet<String> {
             let is_common = |network: &&str| {
                 draft.memberships.iter().any(|membership| membership.name == *network)
             };
-            notes.extend(other.networks().filter(is_common).map(|network| {
+            notes.extend(other.network_names().filter(is_common).map(|network| {
                 format!(
                     "on the network {network}, {name} resolves to both {id} and {}. Rename one \
                      of them, or connect to an alias",

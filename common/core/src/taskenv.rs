@@ -399,9 +399,9 @@ fn exit_policy(app: &App, instance: &Instance) -> ExitPolicy {
             times: run.retries.saturating_add(1).saturating_sub(instance.incarnation),
         },
         None if !instance.owner.is_app() => ExitPolicy::Retry { times: 0 },
-        None if app.policy().restart() == crate::model::RestartPolicy::Never => {
-            ExitPolicy::Retry { times: 0 }
-        }
+        None if let Some(max) = app.policy().restarts_max() => ExitPolicy::Retry {
+            times: max.saturating_add(1).saturating_sub(instance.incarnation.max(1)),
+        },
         None if app.policy().runs_to_completion() => ExitPolicy::Retry { times: u32::MAX },
         None => ExitPolicy::Always,
     }

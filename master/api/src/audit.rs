@@ -111,7 +111,7 @@ impl<'a> AuditGuard<'a> {
 impl Drop for AuditGuard<'_> {
     fn drop(&mut self) {
         let (call, notes) = (self.call, std::mem::take(&mut *self.call.audit.0.lock()));
-        let Some(actor) = self.actor.take().filter(|_| !notes.is_omitted) else { return };
+        let (Some(actor), false) = (self.actor.take(), notes.is_omitted) else { return };
         let mut line = format!("{} {}", call.method, call.path);
         if !notes.names.is_empty() {
             line += &format!(" ({})", notes.names.join(", "));

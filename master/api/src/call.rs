@@ -136,6 +136,28 @@ pub(crate) struct RequestContext {
 }
 
 impl RequestContext {
+    /// Returns the context of a request that this node makes itself.
+    pub(crate) fn internal(shared: &Arc<Shared>, method: Method, uri: Uri) -> Self {
+        Self {
+            warnings: Arc::default(),
+            audit: <_>::default(),
+            shared: shared.clone(),
+            api_override: None,
+            is_partial: false,
+            channel: Channel::Tls,
+            contacted_agent: None,
+            peer: Peer::Unix,
+            principal: Principal::Trusted,
+            forward_target: None,
+            method,
+            headers: HeaderMap::new(),
+            query: Query::of(&uri),
+            path: uri.path().into(),
+            uri,
+            hangup: <_>::default(),
+            access: <_>::default(),
+        }
+    }
     /// Applies the defaults from this node's settings to a body that defines apps, pods or groups.
     pub(crate) fn definition(&self, mut body: Value) -> Value {
         if let Some(name) = &self.shared.api.store.setting(DEFAULT_NETWORK_NAME) {

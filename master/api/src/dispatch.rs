@@ -69,7 +69,12 @@ pub(crate) fn router(
         requests: Semaphore::new(REQUESTS_MAX),
         counts: Counts::default(),
     };
-    Router::new().fallback(handle_request).with_state(Arc::new(shared))
+    let shared = Arc::new(shared);
+    if shared.api.control_plane.is_some() {
+        let restorer = crate::native::projects::restore_revisions(shared.clone());
+        tokio::spawn(shared.shutdown.clone().run_until_cancelled_owned(restorer));
+    }
+    Router::new().fallback(handle_request).with_state(shared)
 }
 
 async fn handle_request(

@@ -78,6 +78,7 @@ handlers! {
     ControlServices => |call, op, content| native::projects::control(call, op, native::parse(call, content.body).await?).await,
     ProtectServices => |call, op, content| native::projects::protect(call, op, native::parse(call, content.body).await?).await,
     FindProject => |call, _, content| native::projects::find(call, native::parse(call, content.body).await?).await,
+    PauseProject => |call, op, _| native::projects::pause(call, &op.project),
     AwaitOutcome => |call, _, content| native::outcome(call, native::parse(call, content.body).await?).await,
     ChangeProject => |call, op, content| native::projects::patch(call, &op.project, native::parse(call, content.body).await?).await,
     RemoveProject => |call, op, _| native::projects::remove(call, &op.project).await,

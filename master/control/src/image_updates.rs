@@ -11,10 +11,8 @@ use bramble_core::model::{
 use bramble_core::remedy::Operation;
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::native::{PullPolicy, PullRequest, ResolvedImage};
-use bramble_protocol::rest::app::canonical;
 use bramble_protocol::volume::VolumeRequest;
 use futures_util::StreamExt;
-use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -238,19 +236,19 @@ async fn check_volumes(leader: &Leader, app: &App) -> Result<(), UpdateError> {
     else {
         return Ok(());
     };
-    let definition = json!(canonical(app));
+    let definition = app.into();
     let new = resolve(leader, image.clone(), PullPolicy::Missing).await;
     if let Some(error) = new.error {
         return Err(UpdateError::Lookup(error));
     }
-    let mut missing = missing_image_volumes(&definition, new.volumes);
+    let mut missing = missing_image_volumes(&definition, &new.volumes);
     let running = leader.store.read(|state| {
         state.recorded_digest(app, &image).map(|_| state.reference_to_run(app, &image))
     });
     // A definition that was written as JSON may omit volumes on purpose.
     if let Some(running) = running.filter(|_| !missing.is_empty()) {
         let old = resolve(leader, running, PullPolicy::Missing).await;
-        let omitted = missing_image_volumes(&definition, old.volumes);
+        let omitted = missing_image_volumes(&definition, &old.volumes);
         missing.retain(|path| !omitted.contains(path));
     }
     match missing.pop().filter(|_| new.digest.is_some() || app.policy().project().is_some()) {

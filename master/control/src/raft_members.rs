@@ -20,6 +20,10 @@ pub struct Member {
     pub lag: Option<u64>,
 }
 
+pub fn voter_count(members: &[Member]) -> usize {
+    members.iter().filter(|member| member.raft_role == RaftRole::Voter).count()
+}
+
 #[derive(Debug, Error)]
 pub enum MembershipError {
     #[error("this master is not the leader")]

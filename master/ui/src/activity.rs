@@ -106,6 +106,12 @@ fn subject(t: Language, state: &State, record: &Record) -> (String, Option<Strin
             (actor(t, record), None)
         }
         (Activity::VolumeFailedOver { volume }, ..) => (volume.clone(), None),
+        // The record's path is the volume's group, which decides who sees it.
+        (Activity::AlertRaised { key, .. } | Activity::AlertEnded { key }, ..)
+            if key.kind.starts_with("volume-") =>
+        {
+            (key.subject.clone(), None)
+        }
         (_, Some(path), _) => {
             let (name, url) = links::workload(state, path);
             (name, (state.apps.contains_key(path) || !path.owner().is_app()).then_some(url))

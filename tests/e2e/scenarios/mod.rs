@@ -51,6 +51,7 @@ mod project_lifecycle;
 mod project_networks;
 mod project_record;
 mod project_revisions;
+mod project_rollbacks;
 mod project_sequences;
 mod projects;
 mod readiness;

@@ -187,3 +187,60 @@ fn a_project_is_inspected_by_its_name_and_a_mistyped_node_is_refused() {
         assert!(node.fails(&Vec::from_iter(unknown.split(' '))).contains("no node named n2"));
     }
 }
+
+#[e2e(seconds = 15)]
+fn a_name_does_not_deploy_the_file_of_another_project() {
+    let node = started("n1");
+    let file = format!("services: {{web: {{{SERVICE}}}}}");
+    project(&node, &[("compose.yaml", &file)]);
+    succeed(here(&node, "up -d"));
+    let in_directory = |path: &str, line: &str| {
+        let directory = node.root().join(path);
+        std::fs::create_dir_all(&directory).unwrap();
+        std::fs::write(directory.join("compose.yaml"), &file).unwrap();
+        compose(&node, &directory, &Vec::from_iter(line.split(' ')))
+    };
+    succeed(in_directory("blog", "up -d"));
+    assert!(error_of(in_directory("blog", "-p shop up -d")).contains("another project"));
+    succeed(in_directory("blog", "-p blog-staging up -d"));
+    succeed(in_directory("blog", "-p blog-staging up -d"));
+    succeed(in_directory("checkout/shop", "-p shop up -d"));
+    succeed(in_directory("blog", "-f compose.yaml -p shop up -d"));
+}
+
+#[e2e(seconds = 20)]
+fn a_service_stays_exited_after_its_restart_attempts() {
+    let node = started("n1");
+    let file = "services: {web: {image: app, restart: 'on-failure:2', command: sh -c 'echo run >> /log/runs; exit 3', \
+                volumes: ['./log:/log']}}";
+    let runs = project(&node, &[("compose.yaml", file)]).join("log/runs");
+    succeed(here(&node, "up -d"));
+    eventually("the last attempt", || {
+        let why = node.get("/v1/bramble/why/shop/web");
+        let is_idle = ["running", "staging", "waiting"].iter().all(|count| why[count] == 0);
+        (is_idle && why["ends"].as_array()?.len() >= 3).then_some(())
+    });
+    assert_eq!(std::fs::read_to_string(runs).unwrap(), "run\n".repeat(3));
+}
+
+#[e2e(seconds = 20)]
+fn only_a_stated_size_can_be_outgrown() {
+    let node = started("n1");
+    node.load(&BusyboxImage {
+        volumes: vec!["/image".into()],
+        ..BusyboxImage::new("db", &["sleep", "1000"])
+    });
+    let file = "services: {db: {image: db, stop_signal: KILL, volumes: ['stated:/stated', 'free:/free']}}\n\
+                volumes: {free: {}, stated: {x-bramble: {size: 16M}}}";
+    project(&node, &[("compose.yaml", file)]);
+    succeed(here(&node, "up -d"));
+    node.shell(
+        "shop/db",
+        "for path in image free stated; do dd if=/dev/zero of=/$path/big bs=1M count=20; done",
+    );
+    let report = eventually("the alert", || {
+        let report = String::from_utf8(node.bramble(&["doctor"]).stdout).unwrap();
+        report.contains("shop_stated has outgrown").then_some(report)
+    });
+    assert_eq!(report.matches("has outgrown").count(), 1, "{report}");
+}

@@ -89,7 +89,14 @@ fn an_unchanged_project_takes_two_requests() {
     };
     let (first, second) = (count(), count());
     succeed(here(&node, "up -d --wait"));
-    assert_eq!(count() - second - (second - first), 2);
+    let third = count();
+    assert_eq!(third - second - (second - first), 2);
+    succeed(here(&node, "down"));
+    assert_eq!(
+        count() - third - (second - first),
+        2,
+        "one request changes the project, and one waits"
+    );
 }
 
 #[e2e(seconds = 20)]

@@ -218,13 +218,9 @@ async fn config(
         () if quiet => Ok(()),
         () if services => print(&keys("services")),
         () if volumes => print(&keys("volumes")),
-        () if images => print(
-            &apps
-                .iter()
-                .filter_map(|app| app["container"]["docker"]["image"].as_str())
-                .map(|image| image.to_string() + "\n")
-                .collect::<String>(),
-        ),
+        () if images => {
+            print(&apps.iter().map(|app| format!("{}\n", app.image())).collect::<String>())
+        }
         () => print_json(&model),
     }
 }

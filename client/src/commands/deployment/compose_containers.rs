@@ -33,14 +33,16 @@ pub(super) async fn ps(
     args: PsArgs,
     only_names: bool,
 ) -> Result<u8> {
-    let mut services = find(client, source, &args.names).await?.services;
-    services.retain(|service| service.is_selected || args.names.is_empty());
+    let selected = async {
+        let mut services = find(client, source, &args.names).await?.services;
+        services.retain(|service| service.is_selected || args.names.is_empty());
+        anyhow::Ok(services)
+    };
     if !only_names {
-        return ps::list(client, global.json, &args, |id| {
-            services.iter().any(|it| it.id.as_str() == id)
-        })
-        .await;
+        let ids = async { Ok(Some(selected.await?.iter().map(|it| it.id.to_string()).collect())) };
+        return ps::list(client, global.json, &args, ids).await;
     }
+    let mut services = selected.await?;
     if args.has_filters() {
         let matching = ps::containers(client, &args).await?;
         services.retain(|service| {

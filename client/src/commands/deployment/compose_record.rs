@@ -221,6 +221,15 @@ async fn move_home(
         agent.reachable && agent.drain.is_none(),
         "{home} is unreachable or drained. Choose another node"
     );
+    let mut pins = record.spec.services.values().map(|service| service.pin.as_ref());
+    ensure!(
+        unpin
+            || record.spec.services.is_empty()
+            || pins.any(|pin| pin.is_none_or(|pin| pin == home)),
+        "no service can move, because all use the paths, devices or network of their node. Nothing was changed. \
+         To take relative paths along, run `{}` first. To move without the files, see --unpin",
+        Operation::ProtectProject
+    );
     client
         .send(
             op::ChangeProject::new(&project.group),

@@ -77,7 +77,7 @@ async fn definition(
     );
     if !volumes.is_empty() && !matches!(input, Input::OneOff(_)) {
         client
-            .send(op::PlanDeployment::new(), &PlanRequest::Apps(plan.apps.clone().into()))
+            .send(op::PlanDeployment::new(), &PlanRequest::Apps(serde_json::json!(plan.apps)))
             .await?;
         for (name, from, settings) in volumes {
             note!("note: the volume {name} takes over the data of {from}");

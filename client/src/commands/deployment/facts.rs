@@ -43,7 +43,7 @@ pub(super) async fn cluster(client: &Client, needs: Needs) -> Result<Cluster> {
         if !needs.apps {
             return anyhow::Ok(Vec::new());
         }
-        Ok(client.apps().await?.json["apps"].as_array_mut().map(std::mem::take).unwrap_or_default())
+        Ok(serde_json::from_value(client.apps().await?.json["apps"].take())?)
     };
     let api_port = async {
         if !needs.networks {

@@ -11,20 +11,24 @@ use crate::commands::args::GlobalArgs;
 use crate::commands::data::volumes;
 use crate::commands::terminal::confirm;
 use crate::commands::wait::{self, Until, WaitArgs};
-use crate::commands::workloads::groups::{self, Action};
+use crate::commands::workloads::groups;
 use crate::commands::workloads::names;
 use crate::output::{note, print, print_json};
 use crate::table::Table;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use bramble_core::model::LocalPaths;
 use bramble_core::remedy::Operation;
 use bramble_core::units::format_size;
-use bramble_protocol::native::{ProjectSelector, ProtectionPlan, Target};
+use bramble_protocol::native::{PauseLine, ProjectSelector, ProtectionPlan, Target};
 use bramble_protocol::operations as op;
 use clap::Args;
+use futures_util::TryStreamExt;
+use http_body_util::BodyExt;
 use serde_json::json;
-use std::io::{IsTerminal, stdin};
+use std::io::{self, IsTerminal, stdin};
 use std::path::Path;
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio_util::io::StreamReader;
 
 #[derive(Args, Debug)]
 pub struct ProtectOptions {
@@ -127,7 +131,7 @@ async fn run(
             "nothing was changed"
         );
         if let Some((loaded, source)) = loaded.zip(source) {
-            Box::pin(copy_bound_paths(client, &loaded, source, target.clone())).await?;
+            Box::pin(copy_bound_paths(client, &loaded, source, &plan.group)).await?;
             note!(
                 "note: the old directories are kept, and are not used: {}",
                 Vec::from_iter(plan.bound_paths.keys().cloned()).join(", ")
@@ -149,6 +153,11 @@ async fn run(
         )
         .await?;
     }
+
+    ensure!(
+        !(plan.volumes.is_empty() && plan.bound_paths.is_empty() && plan.is_tied),
+        "nothing was protected, because the services depend on their node"
+    );
     let summary = match (changes, options.dry_run) {
         _ if global.json => return print_json(&json!(plan)).map(|()| 0),
         (true, true) => "Dry run: nothing was changed.\n",
@@ -177,7 +186,8 @@ async fn own_directory(
             Operation::ProtectProject
         )
     };
-    let source = source.filter(|_| client.is_local()).with_context(elsewhere)?;
+    ensure!(client.is_local(), elsewhere());
+    let source = source.with_context(elsewhere)?;
     let loaded = Loaded::of_directory(source, &[])?.with_context(elsewhere)?;
     let own_paths =
         loaded.selector(client, source, &[])?.checkout.unwrap_or_default().absolute_paths;
@@ -193,26 +203,27 @@ async fn own_directory(
     Ok(loaded)
 }
 
-/// The services are stopped, so that their files are consistent. They start again on their old paths if the copy fails.
+/// The services are paused, so that their files are consistent. They start again on their old paths if the copy fails.
 async fn copy_bound_paths(
     client: &Client,
     loaded: &Loaded,
     source: SourceArgs,
-    target: Target,
+    project: &str,
 ) -> Result<()> {
     let options = DeployOptions { local_paths: Some(LocalPaths::Copy), ..<_>::default() };
     let selection = Selection { command: Verb::Protect, ..<_>::default() };
     let args = ProjectArgs { force: false, source, options, selection };
-    groups::apply(client, Action::Stop, target.clone(), false).await?;
-    match project::deploy(client, Some(loaded), &args, Until::Started).await {
-        Ok(response) => {
-            Submitted::of_up(&response).wait(client, &WaitArgs::until(Until::Started)).await
-        }
-        Err(error) => {
-            groups::apply(client, Action::Start, target, false)
-                .await
-                .context(format!("{error:#}"))?;
-            Err(error.context("the services run on their bound paths again"))
-        }
+    let pause = client.download(op::PauseProject::new(project)).await?;
+    let mut lines =
+        BufReader::new(StreamReader::new(pause.into_data_stream().map_err(io::Error::other)))
+            .lines();
+    let first =
+        lines.next_line().await?.context("the services did not stop. Nothing was changed")?;
+    if let PauseLine::Failed(reason) = serde_json::from_str(&first)? {
+        bail!("{reason}. Nothing was changed");
     }
+    let deployed = project::deploy(client, Some(loaded), &args, Until::Started).await;
+    drop(lines);
+    let response = deployed.context("failed to copy the bound paths")?;
+    Submitted::of_up(&response).wait(client, &WaitArgs::until(Until::Started)).await
 }

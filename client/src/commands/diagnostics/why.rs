@@ -33,7 +33,13 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: WhyArgs) -> Result<
                 return Ok(0);
             }
             let apps = names::resolve(client, &args.app).await.unwrap_or_default();
-            if apps.is_empty() {
+            let prefix = format!("{}/", bramble_compose::project_id(&args.app));
+            let mut scheduled = match client.call(op::ListJobs::new()).await {
+                Ok(all) => all.parse()?,
+                Err(_) => Vec::new(),
+            };
+            scheduled.retain(|job| job.name.starts_with(&prefix) && !job.schedule.is_empty());
+            if apps.is_empty() && scheduled.is_empty() {
                 return Err(error.into());
             }
             let requests = apps.iter().map(|app| client.call(op::ExplainApp::new(&app.id)));
@@ -42,11 +48,17 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: WhyArgs) -> Result<
                 responses.push(request.await?);
             }
             if global.json {
-                return print_json(&Value::from_iter(responses.into_iter().map(|it| it.json)))
-                    .map(|()| 0);
+                let mut all = Vec::from_iter(responses.into_iter().map(|it| it.json));
+                for job in &scheduled {
+                    all.push(client.call(op::GetJob::new(&job.name)).await?.json);
+                }
+                return print_json(&Value::from(all)).map(|()| 0);
             }
             for response in responses {
                 explain(client, global, response).await?;
+            }
+            for job in &scheduled {
+                jobs::explain(client, global, &job.name).await?;
             }
             return Ok(0);
         }

@@ -12,7 +12,7 @@ use crate::commands::cluster::nodes::require_node;
 use crate::output::{note, print, print_json};
 use crate::table::{Table, age};
 use anyhow::Result;
-use bramble_core::model::{AppId, LABEL_PROJECT, LABEL_RESTART, TaskId};
+use bramble_core::model::{AppId, LABEL_PROJECT, LABEL_RESTART, LABEL_RESTART_ATTEMPTS, TaskId};
 use bramble_core::services::name_of;
 use bramble_protocol::native::{ContainerView, MemberInstance, TaskExitView};
 use bramble_protocol::operations as op;
@@ -91,20 +91,24 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u
             apps.into_iter().map(|app| app.id).chain([format!("/{}", name.trim_matches('/'))]),
         );
     }
-    list(client, global.json, &args, |app| args.names.is_empty() || ids.iter().any(|id| id == app))
-        .await
+    let scope = (!args.names.is_empty()).then_some(ids);
+    list(client, global.json, &args, async { Ok(scope) }).await
 }
 
-/// Lists the tasks of the apps and pods that `is_shown` accepts.
+/// Lists the tasks of the apps, pods and frameworks that `scope` yields, or all. Over a long link, the number of
+/// consecutive requests decides the duration, so `scope` runs beside the first ones.
 pub async fn list(
     client: &Client,
     json: bool,
     args: &PsArgs,
-    is_shown: impl Fn(&str) -> bool,
+    scope: impl Future<Output = Result<Option<Vec<String>>>>,
 ) -> Result<u8> {
+    let contains = |scope: &Option<Vec<String>>, id: &str| {
+        scope.as_ref().is_none_or(|all| all.iter().any(|it| it == id))
+    };
     if let Some(Format::Template(template)) = &args.format {
-        let mut all = containers(client, args).await?;
-        all.retain(|container| is_shown(&container.app));
+        let (scope, mut all) = tokio::try_join!(scope, containers(client, args))?;
+        all.retain(|container| contains(&scope, &container.app));
         return print(&template.render(&all)).map(|()| 0);
     }
     let json = json || matches!(args.format, Some(Format::Json));
@@ -120,8 +124,9 @@ pub async fn list(
     }
     let needs_names = !filters.is_empty() || !(json || args.quiet);
     let names = async { if needs_names { names(client).await } else { BTreeMap::new() } };
-    let (response, names) = tokio::join!(client.tasks(), names);
-    let mut response = response?;
+    let (scope, response, names) = tokio::join!(Box::pin(scope), client.tasks(), names);
+    let (scope, mut response) = (scope?, response?);
+    let is_shown = |id: &str| contains(&scope, id);
     let matches = |app: &str, status: &str, health: &str, node: &str| {
         let name = named
             .iter()
@@ -148,8 +153,13 @@ pub async fn list(
         return print(&String::from_iter(running.chain(exited).map(|id| id + "\n"))).map(|()| 0);
     }
     let is_stale = response.warn_if_incomplete();
-    let mut of_frameworks =
-        if is_stale { Vec::new() } else { client.visible_framework_tasks(None).await };
+    let of_frameworks =
+        async { if is_stale { Vec::new() } else { client.visible_framework_tasks(None).await } };
+    let members =
+        async { if is_stale || json { BTreeMap::new() } else { network::members(client).await } };
+    let containers = async { if json { Ok(Vec::new()) } else { pods::containers(client).await } };
+    let (mut of_frameworks, members, containers) =
+        tokio::join!(Box::pin(of_frameworks), members, containers);
     of_frameworks.retain(|task| is_shown(&task.framework) || is_shown(&task.id));
     for name in args.names.iter().filter(|name| !is_stale && is_shown(name)) {
         if of_frameworks.iter().all(|task| task.id != *name) {
@@ -170,8 +180,7 @@ pub async fn list(
         return Ok(0);
     }
     let is_narrow = stdout().is_terminal() && !args.no_trunc;
-    let members = async { if is_stale { BTreeMap::new() } else { network::members(client).await } };
-    let (members, containers) = tokio::join!(members, pods::containers(client));
+
     let instances: BTreeMap<String, MemberInstance> =
         members.into_values().flat_map(|member| member.instances).collect();
     let member = |task: &str| instances.get(TaskId::new(task).instance()?.as_str());
@@ -238,7 +247,11 @@ pub async fn list(
                     {
                         "completed"
                     }
-                    _ if app.labels.get(LABEL_RESTART).is_some_and(|policy| policy == "never")
+                    _ if (app
+                        .labels
+                        .get(LABEL_RESTART)
+                        .is_some_and(|policy| policy == "never")
+                        || app.labels.contains_key(LABEL_RESTART_ATTEMPTS))
                         && client.call(op::ExplainApp::new(&app.id)).await?.parse()?.waiting
                             == 0 =>
                     {

@@ -137,6 +137,8 @@ pub(crate) struct Lifecycle {
     pub finishes: Option<String>,
     pub always_restarts: bool,
     pub never_restarts: bool,
+    /// The count of `on-failure:N`. As in Docker, 0 is no limit.
+    pub restart_attempts: u32,
     /// The location of `mode: global`.
     pub global: Option<String>,
     /// The `depends_on` conditions, by the id of each dependency.
@@ -233,8 +235,8 @@ impl AppDraft {
     }
 
     /// Returns a note if the app keeps the instance count of its `deployed` version.
-    pub(crate) fn note_kept_instances(&self, deployed: &Value) -> Option<String> {
-        let count = deployed["instances"].as_u64().filter(|count| *count != 1)?;
+    pub(crate) fn note_kept_instances(&self, deployed: &crate::Definition) -> Option<String> {
+        let count = deployed.instances.filter(|count| *count != 1)?;
         // Deploying a project starts its stopped services.
         if count == 0 && self.id().matches('/').count() > 1 {
             return None;

@@ -118,8 +118,9 @@ impl AppDraft {
             "restart" if value == "no" || value.starts_with("on-failure") => {
                 self.lifecycle.finishes = Some(format!("{location} {value}"));
                 self.lifecycle.never_restarts = value == "no";
-                if value.contains(':') {
-                    self.notes.add(format!("{location} {value}: the number of retries is not limited, but their delay grows"));
+                if let Some((_, count)) = value.split_once(':') {
+                    self.lifecycle.restart_attempts =
+                        count.parse().map_err(|_| invalid("on-failure and a number"))?;
                 }
             }
             "restart" => self.lifecycle.always_restarts = true,

@@ -48,6 +48,12 @@ fn schedule(extension: &Node, location: &str) -> Result<Option<Schedule>, Transl
         ));
     }
     let (rule, time_zone) = match (text("schedule")?, text("time_zone")?) {
+        (Some(""), _) => {
+            return Err(TranslateError::at(
+                &format!("{location}.schedule"),
+                "is empty. Is its variable set?",
+            ));
+        }
         (Some(rule), time_zone) => (rule, time_zone.unwrap_or_default()),
         (None, None) => return Ok(None),
         (None, Some(_)) => {

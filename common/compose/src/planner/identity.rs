@@ -1,11 +1,11 @@
 //! Finds the group that a project is deployed to, and its mode for local paths.
 
-use crate::cluster::{Cluster, DeployedApp};
+use crate::cluster::Cluster;
+use crate::definition::Definition;
 use crate::error::{Refusal, TranslateError};
 use crate::load::Project;
 use crate::syntax::ids;
 use bramble_core::model::{LABEL_LOCAL_PATHS, LABEL_PROJECT, LABEL_WORKING_DIR, LocalPaths};
-use serde_json::Value;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
@@ -27,6 +27,8 @@ pub struct Naming<'a> {
     /// The canonical path of the project's directory.
     pub directory: &'a str,
     pub directory_name: &'a str,
+    /// Whether the user has named the files. Otherwise they were found in or above the current directory.
+    pub names_files: bool,
     /// Whether the files replace the project of their name even if they may belong to another.
     pub force: bool,
 }
@@ -83,6 +85,13 @@ impl Identity {
             }
             .into());
         }
+        if !is_forced
+            && naming.explicit.is_some()
+            && !naming.names_files
+            && files.are_foreign_to(&group, cluster)
+        {
+            return Err(Refusal::OtherFiles { group, directory: naming.directory.into() }.into());
+        }
         let mut spellings =
             [project.name(), Some(directory_name), naming.explicit].into_iter().flatten();
         Ok(Self {
@@ -137,7 +146,9 @@ impl Identity {
             }
             (Some(LocalPaths::Copy), _)
                 if services().any(|app| {
-                    app.instances() != Some(0) && app.bound_paths().next().is_some()
+                    app.instances != Some(0)
+                        && app.writes_bound_paths()
+                        && !cluster.paused.contains(&app.id)
                 }) =>
             {
                 Err(Refusal::BindsInUse)
@@ -149,7 +160,7 @@ impl Identity {
     /// Returns the node on which the project's paths are bound, if they are.
     pub fn binding_node<'a>(&'a self, cluster: &'a Cluster) -> Option<&'a str> {
         let bound = cluster.services(&self.group).filter(|app| app.bound_paths().next().is_some());
-        bound.filter_map(DeployedApp::pinned_node).next()
+        bound.filter_map(Definition::pinned_node).next()
     }
 
     /// Returns the names of the volumes that copy the project's local paths.
@@ -180,14 +191,14 @@ impl Cluster {
     fn has_data(&self, group: &str) -> bool {
         let prefix = format!("/{group}/");
         self.volumes().flat_map(|volume| &volume.users).any(|app| app.starts_with(&prefix))
-            || self.services(group).any(DeployedApp::writes_data)
+            || self.services(group).any(Definition::writes_data)
     }
 }
 
 /// The files of a directory.
 struct Files<'a> {
     project: &'a Project,
-    services: Vec<Value>,
+    services: Vec<Definition>,
     naming: Naming<'a>,
 }
 
@@ -200,6 +211,21 @@ impl Files<'_> {
             || ((is_named || directories.is_empty()) && self.have_most_services_of(group, cluster))
     }
 
+    /// Returns whether files that the user has not named may be another project's. Checkouts of one repository
+    /// have the same directory name.
+    fn are_foreign_to(&self, group: &str, cluster: &Cluster) -> bool {
+        let Naming { directory, directory_name, .. } = self.naming;
+        let own = Vec::from_iter(cluster.directories(group));
+        let is_checkout = |path: &&str| {
+            *path == directory || path.rsplit(['/', '\\']).next() == Some(directory_name)
+        };
+        let names_group = self.project.name().is_some_and(|name| ids::part(name) == group);
+        let mut projects = cluster.projects.projects.values();
+        !(own.is_empty() || names_group || own.iter().any(is_checkout))
+            && (projects.any(|other| other.spec.directory.as_deref() == Some(directory))
+                || !self.have_most_services_of(group, cluster))
+    }
+
     /// Images are compared without their registry and tag. A project that is down has only the names of its services.
     fn have_most_services_of(&self, group: &str, cluster: &Cluster) -> bool {
         let deployed = cluster.services(group).map(|app| (app.group_and_name().1, Some(app)));
@@ -209,9 +235,9 @@ impl Files<'_> {
             known.extend(recorded.filter_map(|id| Some((id.segments().next_back()?, None))));
         }
         known.retain(|(name, _)| !self.project.is_inactive(name));
-        let is_shared = |(name, app): &&(&str, Option<DeployedApp<'_>>)| {
-            self.services.iter().map(DeployedApp).any(|own| {
-                let has_image = |app: DeployedApp<'_>| {
+        let is_shared = |(name, app): &&(&str, Option<&Definition>)| {
+            self.services.iter().any(|own| {
+                let has_image = |app: &Definition| {
                     app.label(super::LABEL_IMAGE).is_some()
                         || ids::of_image(app.image()) == ids::of_image(own.image())
                 };
@@ -244,13 +270,14 @@ impl Files<'_> {
 mod tests {
     use super::*;
     use crate::{ExistingVolume, Storage};
-    use serde_json::json;
 
     /// Builds the apps of a group from a string such as `web=nginx:1 db=postgres`.
-    fn apps(group: &str, owner: Option<&str>, services: &str) -> Vec<Value> {
-        let app = |(name, image)| {
-            json!({"id": format!("/{group}/{name}"), "labels": {LABEL_PROJECT: owner},
-                "container": {"docker": {"image": image}}})
+    fn apps(group: &str, owner: Option<&str>, services: &str) -> Vec<Definition> {
+        let app = |(name, image): (&str, &str)| {
+            let mut app = Definition { id: format!("/{group}/{name}"), ..Definition::default() };
+            app.labels.extend(owner.map(|owner| (LABEL_PROJECT.into(), owner.into())));
+            app.container.docker.image = image.into();
+            app
         };
         services.split(' ').filter_map(|service| service.split_once('=')).map(app).collect()
     }
@@ -289,6 +316,7 @@ mod tests {
                 explicit: None,
                 directory: "/a/docker",
                 directory_name: "docker",
+                names_files: false,
                 force: false,
             };
             let found = Identity::of_files(&project, naming, &cluster).map(|it| it.group);

@@ -1,7 +1,8 @@
 //! Completes the definitions from their images.
 
 use super::{Plan, Request};
-use crate::cluster::{Cluster, DeployedApp};
+use crate::cluster::Cluster;
+
 use crate::error::Refusal;
 use crate::resolve::image_volumes::add_image_volumes;
 use crate::translate::Input;
@@ -24,12 +25,12 @@ pub(super) fn apply(
     }
     plan.always_pulled.retain(|image| plan.builds.iter().all(|build| build.image != *image));
     for app in &mut plan.apps {
-        let Some(built) = cluster.storage.local.built.get(DeployedApp(app).image()) else {
+        let Some(built) = cluster.storage.local.built.get(app.image()) else {
             continue;
         };
-        app["container"]["docker"]["image"] = built.name.clone().into();
-        if plan.builds.iter().any(|build| build.app == DeployedApp(app).id()) {
-            app["labels"][LABEL_IMAGE] = built.version.clone().into();
+        app.container.docker.image.clone_from(&built.name);
+        if plan.builds.iter().any(|build| build.app == app.id()) {
+            app.labels.insert(LABEL_IMAGE.into(), built.version.clone());
         }
     }
     let mut warnings = BTreeSet::new();
@@ -48,14 +49,13 @@ pub(super) fn apply(
             return Err(Refusal::PullFailed { image, error });
         }
         // A deployed app has its image's volumes, and only a deployed app's credentials serve a lookup.
-        let is_deployed =
-            cluster.app(app.id()).is_some_and(|old| DeployedApp(old).image() == image);
+        let is_deployed = cluster.app(app.id()).is_some_and(|old| old.image() == image);
         if !is_deployed && !app.has_pull_credentials() {
             return Err(Refusal::UnknownImage { image, error });
         }
     }
     plan.warnings.extend(warnings);
-    for app in plan.apps.iter().map(DeployedApp) {
+    for app in &plan.apps {
         let found = cluster.images.get(app.image()).filter(|found| found.error.is_none());
         if let Some((service, found)) = plan.spec.services.get_mut(&AppId::new(app.id())).zip(found)
         {
@@ -64,9 +64,10 @@ pub(super) fn apply(
     }
     // A run has no volumes of its own.
     if !matches!(request.input, Input::OneOff(_)) {
-        let declared =
-            cluster.images.iter().map(|(name, image)| (name.clone(), image.volumes.clone()));
-        add_image_volumes(&mut plan.apps, &declared.collect(), &cluster.apps);
+        for app in &mut plan.apps {
+            let declared = cluster.images.get(app.image()).map_or(&[][..], |image| &image.volumes);
+            add_image_volumes(app, declared, cluster.app(&app.id));
+        }
     }
     Ok(())
 }

@@ -1,7 +1,8 @@
 //! Decides which services a project's deployment changes and removes, and who may write to their volumes.
 
 use super::{Identity, Options, Plan};
-use crate::cluster::{Cluster, DeployedApp};
+use crate::cluster::Cluster;
+use crate::definition::Definition;
 use crate::error::Refusal;
 use crate::load::Project;
 use bramble_core::model::AppId;
@@ -34,9 +35,8 @@ pub(super) fn apply(
         restrict(plan, identity, options)?;
     }
     for (service, count) in &options.scale {
-        let app =
-            plan.apps.iter_mut().find(|app| DeployedApp(app).id() == identity.app_id(service));
-        app.ok_or_else(|| Refusal::UnknownService(service.clone()))?["instances"] = (*count).into();
+        let app = plan.apps.iter_mut().find(|app| app.id() == identity.app_id(service));
+        app.ok_or_else(|| Refusal::UnknownService(service.clone()))?.instances = Some(*count);
     }
     plan.warnings.extend(abandoned_volumes(&whole, identity, cluster));
     if !options.force {
@@ -50,21 +50,19 @@ fn restrict(plan: &mut Plan, identity: &Identity, options: &Options) -> Result<(
     let named = options.services.iter().map(|name| {
         plan.app(&identity.app_id(name)).ok_or_else(|| Refusal::UnknownService(name.clone()))
     });
-    let mut pending: Vec<DeployedApp<'_>> = named.collect::<Result<_, _>>()?;
+    let mut pending: Vec<&Definition> = named.collect::<Result<_, _>>()?;
     let mut ids = BTreeSet::new();
     while let Some(app) = pending.pop() {
         if ids.insert(app.id().to_string()) && !options.without_dependencies {
-            pending.extend(app.dependencies().filter_map(|id| plan.app(id)));
+            pending.extend(app.dependencies.iter().filter_map(|id| plan.app(id)));
         }
     }
     let Plan { apps, builds, resources, .. } = plan;
-    apps.retain(|app| ids.contains(DeployedApp(app).id()));
+    apps.retain(|app| ids.contains(app.id()));
     builds.retain(|build| ids.contains(&build.app));
     resources.files.retain(|files| ids.contains(&files.app));
-    resources.volumes.retain(|name, _| apps.iter().any(|app| DeployedApp(app).mounts_volume(name)));
-    resources
-        .secrets
-        .retain(|upload| apps.iter().any(|app| DeployedApp(app).uses_secret(&upload.name)));
+    resources.volumes.retain(|name, _| apps.iter().any(|app| app.mounts_volume(name)));
+    resources.secrets.retain(|upload| apps.iter().any(|app| app.uses_secret(&upload.name)));
     Ok(())
 }
 
@@ -76,17 +74,17 @@ fn restrict(plan: &mut Plan, identity: &Identity, options: &Options) -> Result<(
 fn other_writers(
     plan: &Plan,
     whole: &Plan,
-    orphans: &[DeployedApp<'_>],
+    orphans: &[&Definition],
     identity: &Identity,
     cluster: &Cluster,
 ) -> Result<BTreeSet<AppId>, Refusal> {
-    let writes = |app: DeployedApp<'_>, volume: &str| {
-        app.instances() != Some(0) && app.written_volumes().any(|name| name == volume)
+    let writes = |app: &Definition, volume: &str| {
+        app.instances != Some(0) && app.written_volumes().any(|name| name == volume)
     };
     let stays = |id: &str| plan.app(id).is_none() && !plan.removed.contains(&AppId::new(id));
     let mut accepted = BTreeSet::new();
     for app in plan.definitions() {
-        let deployed = cluster.app(app.id()).map(DeployedApp);
+        let deployed = cluster.app(app.id());
         for volume in app
             .written_volumes()
             .filter(|volume| writes(app, volume) && deployed.is_none_or(|old| !writes(old, volume)))
@@ -97,16 +95,16 @@ fn other_writers(
             let is_shared = is_own
                 || plan.resources.volumes.get(volume).is_none_or(|planned| planned.is_external);
             // Starting the project by its name also starts a stopped orphan.
-            let mounts = |app: DeployedApp<'_>| app.written_volumes().any(|name| name == volume);
-            let may_write = |other: DeployedApp<'_>| {
+            let mounts = |app: &Definition| app.written_volumes().any(|name| name == volume);
+            let may_write = |other: &Definition| {
                 let is_orphan = orphans.iter().any(|orphan| orphan.id() == other.id());
                 writes(other, volume)
                     || (is_orphan && mounts(other) && !deployed.is_some_and(mounts))
             };
             for other in cluster
                 .deployed()
-                .filter(|other| may_write(*other) && stays(other.id()))
-                .map(DeployedApp::id)
+                .filter(|other| may_write(other) && stays(other.id()))
+                .map(Definition::id)
             {
                 let is_intended = match whole.app(other) {
                     Some(in_file) => writes(in_file, volume),

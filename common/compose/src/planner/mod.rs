@@ -8,14 +8,15 @@ mod images;
 mod membership;
 mod placement;
 mod requests;
-pub(crate) mod revisions;
+mod revisions;
 mod runs;
 
 pub use identity::{Identity, Naming};
 pub(crate) use images::LABEL_IMAGE;
 pub use runs::ScheduledService;
 
-use crate::cluster::{Cluster, DeployedApp};
+use crate::cluster::Cluster;
+use crate::definition::Definition;
 use crate::error::{Refusal, TranslateError};
 use crate::load::Project;
 use crate::translate::{Input, translate};
@@ -24,7 +25,8 @@ use bramble_core::model::{
     AppId, LABEL_LOCAL_PATHS, LABEL_PROJECT, LABEL_WORKING_DIR, LocalPaths, ProjectService,
     ProjectSpec,
 };
-use serde_json::Value;
+use bramble_protocol::rest::parse::{Kind, unread_keys};
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Copy)]
@@ -55,8 +57,7 @@ pub struct Options {
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
-    /// Marathon definitions, because `x-bramble` can set any of their fields.
-    pub apps: Vec<Value>,
+    pub apps: Vec<Definition>,
     /// The services that have a schedule.
     pub jobs: BTreeMap<AppId, ScheduledService>,
     pub removed: Vec<AppId>,
@@ -91,7 +92,7 @@ pub fn plan(request: Request<'_>, cluster: &Cluster) -> Result<Plan, TranslateEr
     } = translate(request.input, cluster)?;
     notes.retain(|note| !warnings.contains(note));
     let mut plan = Plan {
-        apps,
+        apps: apps.iter().map(Definition::translated).collect::<Result<_, _>>()?,
         resources,
         builds,
         notes,
@@ -114,11 +115,11 @@ pub fn plan(request: Request<'_>, cluster: &Cluster) -> Result<Plan, TranslateEr
 }
 
 impl Plan {
-    fn definitions(&self) -> impl Iterator<Item = DeployedApp<'_>> {
-        self.apps.iter().map(DeployedApp)
+    fn definitions(&self) -> impl Iterator<Item = &Definition> {
+        self.apps.iter()
     }
 
-    fn app(&self, id: &str) -> Option<DeployedApp<'_>> {
+    fn app(&self, id: &str) -> Option<&Definition> {
         self.definitions().find(|app| app.id() == id)
     }
 
@@ -128,8 +129,7 @@ impl Plan {
 
     /// Returns the named volumes of the services that ask for replication.
     pub fn protected_volumes(&self) -> BTreeSet<String> {
-        let all =
-            self.definitions().chain(self.jobs.values().map(|job| DeployedApp(&job.definition)));
+        let all = self.definitions().chain(self.jobs.values().map(|job| &job.definition));
         let protected = Vec::from_iter(all.filter(|app| self.protected.contains(app.id())));
         let names = self.resources.volumes.keys();
         names.filter(|name| protected.iter().any(|app| app.mounts_volume(name))).cloned().collect()
@@ -149,9 +149,9 @@ impl Plan {
             (LABEL_WORKING_DIR, identity.working_dir.as_deref()),
             (LABEL_LOCAL_PATHS, mode),
         ];
-        for (label, value) in labels.into_iter().filter(|(_, value)| value.is_some()) {
-            self.apps.iter_mut().for_each(|app| app["labels"][label] = value.into());
-        }
+        let labels =
+            labels.into_iter().filter_map(|(label, value)| Some((label.into(), value?.into())));
+        self.apps.iter_mut().for_each(|app| app.labels.extend(labels.clone()));
         let recorded = cluster.record(&identity.group).cloned().unwrap_or_default();
         let mut services = recorded.services.clone();
         services.retain(|id, _| cluster.app(id.as_str()).is_some());
@@ -186,6 +186,19 @@ impl Plan {
                 key,
                 "unknown Compose key: correct or remove it, or ignore it with --force",
             ));
+        }
+        for app in self.apps.iter().filter(|app| !options.force && cluster.app(&app.id).is_none()) {
+            if let Some(path) = unread_keys(Kind::App, &json!(app)).first() {
+                let place = format!(
+                    "services.{}.x-bramble{}",
+                    app.group_and_name().1,
+                    path.replace('/', ".")
+                );
+                return Err(TranslateError::at(
+                    &place,
+                    "unknown key: correct or remove it, or ignore it with --force",
+                ));
+            }
         }
         for (key, problem) in &project.notes.mistakes {
             let mut owners = self

@@ -2,13 +2,13 @@
 //! (docs/guides/compose.md#home-node).
 
 use super::{Plan, Request};
-use crate::cluster::{Cluster, DeployedApp, ExistingVolume};
+use crate::cluster::{Cluster, ExistingVolume};
+use crate::definition::Definition;
 use crate::error::Refusal;
 use crate::translate::Input;
 use bramble_core::model::{
     AppId, LABEL_AUTOSCALE_MAX, LABEL_GLOBAL, LABEL_NETWORK_OF, LABEL_PLACE_APART, LABEL_PLACE_WITH,
 };
-use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The labels with which a file places a service itself.
@@ -38,10 +38,10 @@ pub(super) fn apply(
         plan.definitions().map(|app| placer.pin(app, home.as_deref())).collect::<Result<_, _>>()?;
     let mut newly_pinned: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (app, pin) in plan.apps.iter_mut().zip(pins) {
-        let id = DeployedApp(app).id().to_string();
+        let id = app.id().to_string();
         if let Some(Pin { node, adds_constraint: true }) = &pin {
             pin_to(app, node);
-            if cluster.app(&id).is_none_or(|old| DeployedApp(old).pinned_node() != Some(node)) {
+            if cluster.app(&id).is_none_or(|old| old.pinned_node() != Some(node)) {
                 newly_pinned.entry(node.clone()).or_default().push(id.clone());
             }
         }
@@ -66,8 +66,8 @@ pub(super) fn apply(
     Ok(())
 }
 
-pub(super) fn pin_to(app: &mut Value, node: &str) {
-    app["constraints"] = json!([["hostname", "IS", node]]);
+pub(super) fn pin_to(app: &mut Definition, node: &str) {
+    app.constraints = vec![["hostname", "IS", node].map(String::from).into()];
 }
 
 fn most_common<'a>(nodes: impl Iterator<Item = &'a str>) -> Option<&'a str> {
@@ -77,16 +77,15 @@ fn most_common<'a>(nodes: impl Iterator<Item = &'a str>) -> Option<&'a str> {
 }
 
 /// The owner of a network namespace must run wherever its members must.
-fn host_uses<'a>(app: DeployedApp<'a>, all: &'a [Value]) -> BTreeSet<&'a str> {
-    let members =
-        all.iter().map(DeployedApp).filter(|other| other.label(LABEL_NETWORK_OF) == Some(app.id()));
-    members.chain([app]).flat_map(DeployedApp::host_uses).collect()
+fn host_uses<'a>(app: &'a Definition, all: &'a [Definition]) -> BTreeSet<&'a str> {
+    let members = all.iter().filter(|other| other.label(LABEL_NETWORK_OF) == Some(app.id()));
+    members.chain([app]).flat_map(Definition::host_uses).collect()
 }
 
 impl<'a> Placer<'a> {
     fn volumes_of(
         &self,
-        app: DeployedApp<'a>,
+        app: &'a Definition,
     ) -> impl Iterator<Item = &'a ExistingVolume> + use<'a> {
         self.cluster.volumes().filter(move |volume| match &volume.name {
             Some(name) => app.mounts_volume(name),
@@ -94,15 +93,12 @@ impl<'a> Placer<'a> {
         })
     }
 
-    fn task_nodes(&self, app: DeployedApp<'_>) -> Vec<&'a str> {
+    fn task_nodes(&self, app: &Definition) -> Vec<&'a str> {
         self.cluster.task_nodes.get(app.id()).into_iter().flatten().map(String::as_str).collect()
     }
 
-    fn deployed(&self, app: DeployedApp<'_>) -> Option<DeployedApp<'a>> {
-        self.cluster
-            .app(app.id())
-            .filter(|_| !matches!(self.request.input, Input::OneOff(_)))
-            .map(DeployedApp)
+    fn deployed(&self, app: &Definition) -> Option<&'a Definition> {
+        self.cluster.app(app.id()).filter(|_| !matches!(self.request.input, Input::OneOff(_)))
     }
 
     fn is_own(&self, volume: &ExistingVolume) -> bool {
@@ -142,7 +138,7 @@ impl<'a> Placer<'a> {
             most_common(
                 deployed()
                     .filter(|app| app.host_uses().next().is_some())
-                    .filter_map(DeployedApp::pinned_node),
+                    .filter_map(Definition::pinned_node),
             ),
             most_common(
                 mounted()
@@ -158,9 +154,9 @@ impl<'a> Placer<'a> {
     }
 
     /// Returns whether a service without data in host directories is tied to its host.
-    fn depends_on_host(&self, app: DeployedApp<'a>) -> bool {
+    fn depends_on_host(&self, app: &'a Definition) -> bool {
         let unpinned = self.deployed(app).filter(|old| old.pinned_node().is_none());
-        let is_single = app.instances().or(unpinned.and_then(DeployedApp::instances)) <= Some(1);
+        let is_single = app.instances.or(unpinned.and_then(|old| old.instances)) <= Some(1);
         let uses_host = match self.request.identity {
             Some(_) => !host_uses(app, &self.plan.apps).is_empty(),
             None => app.host_paths().next().is_some(),
@@ -173,7 +169,7 @@ impl<'a> Placer<'a> {
             && PLACEMENT_LABELS.iter().all(|label| app.label(label).is_none())
     }
 
-    fn pin(&self, app: DeployedApp<'a>, home: Option<&str>) -> Result<Option<Pin>, Refusal> {
+    fn pin(&self, app: &'a Definition, home: Option<&str>) -> Result<Option<Pin>, Refusal> {
         let recorded = self
             .plan
             .spec
@@ -207,7 +203,7 @@ impl<'a> Placer<'a> {
             .volumes_of(app)
             .filter(|volume| is_older && self.is_own(volume))
             .find_map(|volume| volume.node.as_deref());
-        let existing = deployed.and_then(DeployedApp::pinned_node);
+        let existing = deployed.and_then(Definition::pinned_node);
         let Some(node) = existing.or(recorded).or(current).or(data).or(home) else {
             return Ok(None);
         };
@@ -223,7 +219,7 @@ impl<'a> Placer<'a> {
     /// Refuses a pin that would separate a service from its data.
     fn checked(
         &self,
-        app: DeployedApp<'a>,
+        app: &'a Definition,
         node: &str,
         adds_constraint: bool,
     ) -> Result<Pin, Refusal> {

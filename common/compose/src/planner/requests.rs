@@ -1,7 +1,7 @@
 //! The requests that execute a plan.
 
 use super::{Identity, Plan};
-use crate::{PlannedVolume, Translation};
+use crate::{Definition, PlannedVolume};
 use bramble_core::model::{LABEL_PROJECT, VOLUME_LABEL_LOCAL_PATH};
 use bramble_protocol::native::VolumeSettings;
 use serde_json::{Value, json};
@@ -12,7 +12,19 @@ impl Plan {
         match self.removed.first().and_then(|id| id.as_str().rsplit_once('/')) {
             _ if self.keeps_others => json!(self.apps),
             Some((group, _)) => json!({ "id": group, "apps": self.apps }),
-            None => Translation::definition(self.apps.clone()),
+            None => Self::definition_of(&self.apps),
+        }
+    }
+
+    /// Returns a single app as is, several apps in the same group as that group, and any others as an array.
+    pub fn definition_of(apps: &[Definition]) -> Value {
+        let group = apps.first().map_or("", |app| app.group_and_name().0);
+        match apps {
+            [app] => json!(app),
+            _ if !group.is_empty() && apps.iter().all(|app| app.group_and_name().0 == group) => {
+                json!({ "id": group, "apps": apps })
+            }
+            _ => json!(apps),
         }
     }
 }

@@ -1,69 +1,64 @@
 //! Compares the definitions of two revisions of a project.
 
-use crate::cluster::DeployedApp;
+use crate::definition::{Definition, Mount};
 use crate::planner::LABEL_IMAGE;
 use bramble_core::model::PROVIDER_FILES;
-use serde_json::Value;
 
-/// The fields whose values persistent volumes restrict.
-const RESIDENT_FIELDS: [&str; 3] = ["residency", "unreachableStrategy", "upgradeStrategy"];
-
-/// Adds the persistent volumes that an app has gained since, because an app cannot lose one.
-pub fn keep_persistent_volumes(earlier: &mut Value, deployed: &Value) {
-    let mut mounts = Vec::from_iter(DeployedApp(earlier).mounts().cloned());
-    let is_gained = |mount: &&Value| {
-        mount["persistent"].is_object()
-            && mounts.iter().all(|own| own["containerPath"] != mount["containerPath"])
-    };
-    let gained = Vec::from_iter(DeployedApp(deployed).mounts().filter(is_gained).cloned());
-    if !gained.is_empty() {
-        mounts.extend(gained);
-        earlier["container"]["volumes"] = mounts.into();
-        for field in RESIDENT_FIELDS {
-            earlier[field] = deployed[field].clone();
+impl Definition {
+    /// Adds the persistent volumes that an app has gained since, because an app cannot lose one.
+    pub fn keep_persistent_volumes(&mut self, deployed: &Self) {
+        let is_gained = |mount: &&Mount| {
+            mount.persistent.is_some()
+                && self.mounts().all(|own| own.container_path != mount.container_path)
+        };
+        let gained = Vec::from_iter(deployed.mounts().filter(is_gained).cloned());
+        if !gained.is_empty() {
+            self.container.volumes.extend(gained);
+            // Persistent volumes restrict these values.
+            self.residency.clone_from(&deployed.residency);
+            self.unreachable_strategy.clone_from(&deployed.unreachable_strategy);
+            self.upgrade_strategy.clone_from(&deployed.upgrade_strategy);
         }
     }
-}
 
-/// Pins an earlier definition where the app is pinned now, if its own node has left the cluster.
-pub fn follow_replaced_node(earlier: &mut Value, deployed: &Value, exists: impl Fn(&str) -> bool) {
-    let gone = DeployedApp(earlier).pinned_node().filter(|node| !exists(&node.replace('\\', "")));
-    let Some((gone, current)) = gone.map(String::from).zip(DeployedApp(deployed).pinned_node())
-    else {
-        return;
-    };
-    let rules = earlier["constraints"].as_array_mut().into_iter().flatten();
-    rules
-        .filter(|rule| rule[0] == "hostname" && rule[2] == *gone)
-        .for_each(|rule| rule[2] = current.into());
-}
+    /// Pins an earlier definition where the app is pinned now, if its own node has left the cluster.
+    pub fn follow_replaced_node(&mut self, deployed: &Self, exists: impl Fn(&str) -> bool) {
+        let gone = self.pinned_node().filter(|node| !exists(&node.replace('\\', "")));
+        if let Some((gone, current)) = gone.map(String::from).zip(deployed.pinned_node()) {
+            self.move_pin(&gone, current);
+        }
+    }
 
-/// Returns whether a later build has replaced an earlier definition's image under the same name.
-pub fn was_rebuilt(earlier: &Value, latest: &Value) -> bool {
-    let [earlier, latest] = [earlier, latest].map(DeployedApp);
-    earlier.image() == latest.image()
-        && earlier
-            .label(LABEL_IMAGE)
-            .zip(latest.label(LABEL_IMAGE))
-            .is_some_and(|(old, new)| old != new)
-}
+    pub fn move_pin(&mut self, from: &str, to: &str) {
+        for rule in &mut self.constraints {
+            if let [field, _, node] = &mut rule[..]
+                && field == "hostname"
+                && node == from
+            {
+                *node = to.into();
+            }
+        }
+    }
 
-pub fn mounts_volume(app: &Value, name: &str) -> bool {
-    DeployedApp(app).mounts_volume(name)
-}
+    /// Returns whether a later build has replaced this definition's image under the same name.
+    pub fn was_rebuilt_for(&self, latest: &Self) -> bool {
+        let versions = self.label(LABEL_IMAGE).zip(latest.label(LABEL_IMAGE));
+        self.image() == latest.image() && versions.is_some_and(|(old, new)| old != new)
+    }
 
-/// Returns whether two definitions write to the same volume or host path.
-pub fn writes_data_of(app: &Value, other: &Value) -> bool {
-    written(DeployedApp(app)).any(|own| written(DeployedApp(other)).any(|source| source == own))
-}
+    /// Returns whether both write to the same volume or host path.
+    pub fn writes_data_of(&self, other: &Self) -> bool {
+        self.written().any(|own| other.written().any(|source| source == own))
+    }
 
-/// Persistent volumes belong to their app, so its ID stands for them.
-fn written(app: DeployedApp<'_>) -> impl Iterator<Item = &str> {
-    let writable = app
-        .mounts()
-        .filter(|mount| mount["mode"] != "RO" && mount["external"]["provider"] != PROVIDER_FILES);
-    writable.filter_map(move |mount| {
-        let persistent = mount["persistent"].is_object().then(|| app.id());
-        persistent.or(mount["external"]["name"].as_str()).or(mount["hostPath"].as_str())
-    })
+    /// Persistent volumes belong to their app, so its ID stands for them.
+    fn written(&self) -> impl Iterator<Item = &str> {
+        let writable =
+            self.mounts().filter(|it| it.is_writable() && it.name_at(PROVIDER_FILES).is_none());
+        writable.filter_map(|mount| {
+            let persistent = mount.persistent.as_ref().map(|_| self.id());
+            let external = mount.external.as_ref().map(|external| external.name.as_str());
+            persistent.or(external).or(mount.host_path.as_deref())
+        })
+    }
 }

@@ -2,33 +2,26 @@
 
 use super::Plan;
 use super::placement::pin_to;
-use crate::cluster::{Cluster, DeployedApp};
+use crate::cluster::Cluster;
+use crate::definition::Definition;
 use crate::error::TranslateError;
 use bramble_core::model::{
     AppId, LABEL_DEVICES, LABEL_LIFECYCLE, LABEL_NETWORK_OF, LABEL_OMIT_ENV, LABEL_SECRET_FILES,
     NETWORK_LABEL_ALIASES,
 };
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The labels that describe the container. The others concern a long-running app.
 const KEPT_LABELS: [&str; 5] =
     [LABEL_DEVICES, LABEL_LIFECYCLE, LABEL_NETWORK_OF, LABEL_OMIT_ENV, LABEL_SECRET_FILES];
-const APP_FIELDS: [&str; 6] = [
-    "dependencies",
-    "healthChecks",
-    "instances",
-    "portDefinitions",
-    "requirePorts",
-    "upgradeStrategy",
-];
+const APP_FIELDS: [&str; 2] = ["healthChecks", "requirePorts"];
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduledService {
     pub schedule: crate::Schedule,
     /// The definition of each run, with the service's ID.
-    pub definition: Value,
+    pub definition: Definition,
 }
 
 /// Moves the services that have a schedule from the plan's apps to its jobs.
@@ -38,7 +31,7 @@ pub(super) fn apply(
     cluster: &Cluster,
 ) -> Result<(), TranslateError> {
     for (id, schedule) in schedules {
-        if let Some(app) = plan.definitions().find(|app| app.dependencies().any(|it| it == id)) {
+        if let Some(app) = plan.definitions().find(|app| app.dependencies.contains(&id)) {
             let location = format!("services.{}.depends_on", app.group_and_name().1);
             let problem = format!("{id} has a schedule, so nothing can wait for it");
             return Err(TranslateError::at(&location, problem));
@@ -52,35 +45,35 @@ pub(super) fn apply(
 
 impl Plan {
     /// Removes a service from the apps. Its run publishes no port, and has no name on its networks.
-    fn take_app(&mut self, id: &str) -> Option<Value> {
+    fn take_app(&mut self, id: &str) -> Option<Definition> {
         let index = self.definitions().position(|app| app.id() == id)?;
         let mut app = self.apps.remove(index);
         for (name, volume) in &mut self.resources.volumes {
-            volume.is_of_job |= DeployedApp(&app).mounts_volume(name);
+            volume.is_of_job |= app.mounts_volume(name);
         }
-        if let Some(volumes) = app["container"].get_mut("volumes").and_then(Value::as_array_mut) {
-            volumes.retain(|volume| volume["persistent"].is_null());
-        }
-        app["container"].as_object_mut()?.remove("portMappings");
-        let networks = app["networks"].as_array_mut().into_iter().flatten();
-        for labels in networks.filter_map(|network| network.get_mut("labels")?.as_object_mut()) {
-            labels.remove(NETWORK_LABEL_ALIASES);
-        }
-        if let Some(labels) = app["labels"].as_object_mut() {
-            labels.retain(|name, _| KEPT_LABELS.contains(&name.as_str()));
-        }
-        let fields = app.as_object_mut()?;
-        fields.retain(|name, value| !APP_FIELDS.contains(&name.as_str()) && *value != json!([]));
-        Some(app)
+        app.container.volumes.retain(|mount| mount.persistent.is_none());
+        app.container.port_mappings = None;
+        app.networks
+            .iter_mut()
+            .for_each(|network| drop(network.labels.remove(NETWORK_LABEL_ALIASES)));
+        app.labels.retain(|name, _| KEPT_LABELS.contains(&name.as_str()));
+        app.other.retain(|name, _| !APP_FIELDS.contains(&name.as_str()));
+        Some(Definition {
+            dependencies: Vec::new(),
+            instances: None,
+            port_definitions: None,
+            upgrade_strategy: None,
+            ..app
+        })
     }
 
     /// Removes a service from the plan, and returns its definition for a one-off run. That runs on the home
     /// node, unless it needs another.
-    pub fn take_for_run(&mut self, id: &str, cluster: &Cluster) -> Option<Value> {
+    pub fn take_for_run(&mut self, id: &str, cluster: &Cluster) -> Option<Definition> {
         let scheduled = self.jobs.remove(&AppId::new(id)).map(|job| job.definition);
         self.removed.retain(|removed| removed.as_str() != id);
         let mut definition = scheduled.or_else(|| self.take_app(id))?;
-        let app = DeployedApp(&definition);
+        let app = &definition;
         let has_data = cluster.volumes().any(|volume| {
             volume.node.is_some() && volume.name.iter().any(|name| app.mounts_volume(name))
         });

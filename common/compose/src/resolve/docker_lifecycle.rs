@@ -8,7 +8,6 @@ use bramble_core::model::{
     LABEL_CONTAINER_NAME, LABEL_ENDPOINT_MODE, LABEL_GLOBAL, LABEL_LIFECYCLE, LABEL_ON_UNHEALTHY,
     LABEL_SECRET_FILES, LABEL_SINGLE_INSTANCE, PROVIDER_FILES,
 };
-use serde_json::Value;
 
 /// Docker's defaults.
 const STOP_TIMEOUT_S: u64 = 10;
@@ -43,16 +42,11 @@ pub(crate) fn apply(draft: &mut AppDraft, cluster: &Cluster, input: Input<'_>) {
             draft.labels.entry(LABEL_ON_UNHEALTHY.into()).or_insert("report".into()) == "report";
     }
     let deployed = cluster.app(&draft.id());
-    let is_scaled = |app: &&Value| app["instances"].as_u64() > Some(1);
     // An app that was scaled with an overlapping strategy keeps it.
-    let overlaps = deployed
-        .filter(is_scaled)
-        .is_some_and(|app| app["upgradeStrategy"]["maximumOverCapacity"] != 0.0);
+    let overlaps =
+        deployed.is_some_and(|app| app.instances > Some(1) && app.capacities()[1] != Some(0.0));
     // Adding replicas keeps the strategy, because a new one would replace the running task.
-    let is_kept = deployed.is_some_and(|app| {
-        let strategy = &app["upgradeStrategy"];
-        strategy["maximumOverCapacity"] == 0.0 && strategy["minimumHealthCapacity"] == 1.0
-    });
+    let is_kept = deployed.is_some_and(|app| app.capacities() == [Some(1.0), Some(0.0)]);
     draft.lifecycle.stops_first = draft.instances.map_or(!overlaps, |count| count <= 1 || is_kept)
         && !draft.lifecycle.starts_first
         && !draft.has_label(&STRATEGY_LABELS)

@@ -1,15 +1,14 @@
 //! Gives the cluster's read-only Docker socket to the services that mount Docker's.
 
 use crate::cluster::Cluster;
+use crate::definition::Definition;
 use crate::draft::app::{AppDraft, Volume};
 use bramble_core::model::{LABEL_DOCKER_SOCKET, PROVIDER_DOCKER_SOCKET};
-use serde_json::Value;
 
 const WEB_PORTS: [u16; 2] = [80, 443];
 
-fn has_socket(app: &Value) -> bool {
-    let mut volumes = app["container"]["volumes"].as_array().into_iter().flatten();
-    volumes.any(|volume| volume["external"]["provider"] == PROVIDER_DOCKER_SOCKET)
+fn has_socket(app: &Definition) -> bool {
+    app.mounts().any(|mount| mount.name_at(PROVIDER_DOCKER_SOCKET).is_some())
 }
 
 pub(crate) fn apply(draft: &mut AppDraft, cluster: &Cluster) {
@@ -17,7 +16,7 @@ pub(crate) fn apply(draft: &mut AppDraft, cluster: &Cluster) {
     // The socket shows every app's logs, so an app of an earlier release does not gain it unasked. The label
     // remembers that after the app has been deployed again.
     let stays_without = cluster.inherited(&draft.id()).without_docker_socket
-        || deployed.is_some_and(|app| app["labels"][LABEL_DOCKER_SOCKET] == "false");
+        || deployed.is_some_and(|app| app.label(LABEL_DOCKER_SOCKET) == Some("false"));
     let choice = draft.labels.get(LABEL_DOCKER_SOCKET).map(|value| value == "true");
     for (target, location) in std::mem::take(&mut draft.docker_sockets) {
         if choice.is_none() && stays_without {
@@ -64,8 +63,8 @@ pub(crate) fn has_own_proxy(drafts: &[AppDraft], cluster: &Cluster) -> bool {
             && draft.volumes.values().any(is_socket)
             && ports.any(|port| WEB_PORTS.contains(&port))
     }) || others.any(|app| {
-        app.0["container"]["docker"]["image"].as_str().is_some_and(is_proxy)
-            && has_socket(app.0)
+        is_proxy(app.image())
+            && has_socket(app)
             && WEB_PORTS.iter().any(|port| app.serves(*port, "tcp"))
     })
 }

@@ -1,14 +1,14 @@
 //! Checks the ports of translated apps against those of the API and of existing apps.
 
 use crate::Input;
-use crate::cluster::{Cluster, DeployedApp};
+use crate::cluster::Cluster;
+use crate::definition::Definition;
 use crate::draft::app::{AppDraft, PortMapping};
 use crate::error::TranslateError;
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The deployed apps that serve each port number and protocol.
-type Owners<'a> = BTreeMap<(u16, &'static str), Vec<DeployedApp<'a>>>;
+type Owners<'a> = BTreeMap<(u16, &'static str), Vec<&'a Definition>>;
 
 /// Returns a note for each port that is in use.
 ///
@@ -24,7 +24,7 @@ pub(crate) fn check(
     let mut owners = Owners::new();
     let replaces_apps = !matches!(input, Input::OneOff(_));
     let ids: BTreeSet<String> = drafts.iter().filter(|_| replaces_apps).map(AppDraft::id).collect();
-    let is_removed = |app: &DeployedApp<'_>| {
+    let is_removed = |app: &&Definition| {
         cluster.removes_orphans
             && !ids.contains(app.id())
             && drafts.iter().any(|draft| draft.group == app.group_and_name().0)
@@ -45,8 +45,7 @@ pub(crate) fn check(
             let Some(number) = draft.fixed_port(mapping) else { continue };
             let users = owners.get(&(number, mapping.protocol)).map_or(&[][..], Vec::as_slice);
             let others = || users.iter().filter(|user| !ids.contains(user.id()));
-            let rival =
-                others().find(|other| mapping.published && competes(draft, mapping, **other));
+            let rival = others().find(|other| mapping.published && competes(draft, mapping, other));
             let other = rival.or(others().next()).map(|other| other.id());
             let is_api = cluster.api_port == Some(number)
                 && (mapping.protocol == "tcp" || mapping.host.is_some());
@@ -76,13 +75,13 @@ pub(crate) fn check(
 ///
 /// # Errors
 /// A running app has taken one of its published ports.
-pub fn check_start(id: &str, apps: &[Value]) -> Result<(), TranslateError> {
-    let all = || apps.iter().map(DeployedApp);
+pub fn check_start(id: &str, apps: &[Definition]) -> Result<(), TranslateError> {
+    let all = || apps.iter();
     let Some(app) = all().find(|app| app.id() == id && app.is_stopped() && app.is_on_networks())
     else {
         return Ok(());
     };
-    let is_apart = |other: &DeployedApp<'_>| {
+    let is_apart = |other: &&Definition| {
         app.pinned_node().zip(other.pinned_node()).is_some_and(|(own, other)| own != other)
     };
     for other in all().filter(|other| !other.is_stopped() && !is_apart(other)) {
@@ -95,9 +94,9 @@ pub fn check_start(id: &str, apps: &[Value]) -> Result<(), TranslateError> {
 
 /// Returns whether a published port would take connections from `other`, or get none. Apps that are
 /// pinned to different nodes can each have the host port there.
-fn competes(draft: &AppDraft, mapping: &PortMapping, other: DeployedApp<'_>) -> bool {
-    let definition = draft.json();
-    let nodes = DeployedApp(&definition).pinned_node().zip(other.pinned_node());
+fn competes(draft: &AppDraft, mapping: &PortMapping, other: &Definition) -> bool {
+    let definition = Definition::translated(&draft.json()).unwrap_or_default();
+    let nodes = definition.pinned_node().zip(other.pinned_node());
     let is_apart = mapping.host.is_some() && nodes.is_some_and(|(own, other)| own != other);
     !other.is_stopped() && !is_apart
 }

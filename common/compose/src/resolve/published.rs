@@ -87,10 +87,8 @@ impl AppDraft {
 
     /// Warns once about the ports on which servers usually decide by the client's address.
     fn note_client_address(&mut self, port: &Port, facts: &Cluster) {
-        let deployed =
-            facts.app(&self.id()).and_then(|app| app["container"]["portMappings"].as_array());
-        let is_new =
-            deployed.into_iter().flatten().all(|mapping| mapping["servicePort"] != port.host);
+        let mut deployed = facts.app(&self.id()).into_iter().flat_map(|app| app.port_mappings());
+        let is_new = deployed.all(|mapping| mapping.service_port != Some(port.host));
         let is_handled = self.is_host_network() || self.labels.contains_key(LABEL_CLUSTER_ADDRESS);
         if [53, 80, 443].contains(&port.host) && facts.has_several_nodes && is_new && !is_handled {
             self.notes.list(Topic::ClientAddress, self.describe(port));

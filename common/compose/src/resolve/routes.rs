@@ -3,7 +3,8 @@
 
 mod backend;
 
-use crate::cluster::{Cluster, DeployedApp};
+use crate::cluster::Cluster;
+
 use crate::draft::app::{AppDraft, PortMapping};
 use crate::notes::Topic;
 use crate::resolve::entry_points::{EntryPoints, Exposure};
@@ -11,7 +12,7 @@ use crate::resolve::traefik::{self, Restrictions, Router};
 use crate::syntax::ports::exposed;
 use backend::Backend;
 use bramble_core::model::{LABEL_ENTRY_POINTS, LABEL_MIDDLEWARES, Middleware};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 const PRIVATE_NETWORKS: [&str; 4] =
     ["127.0.0.0/8", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"];
@@ -38,10 +39,8 @@ struct Context<'a> {
 
 /// Adds marathon-lb labels for the apps' hostnames and their access restrictions.
 pub(crate) fn add_all(drafts: &mut [AppDraft], cluster: &Cluster) {
-    let others =
-        cluster.apps.iter().filter(|app| drafts.iter().all(|draft| app["id"] != draft.id()));
-    let deployed = others.filter_map(|app| serde_json::from_value(app["labels"].clone()).ok());
-    let deployed = deployed.map(|labels: BTreeMap<String, String>| traefik::Labels::of(&labels));
+    let others = cluster.apps.iter().filter(|app| drafts.iter().all(|draft| app.id != draft.id()));
+    let deployed = others.map(|app| traefik::Labels::of(&app.labels));
     let defined = &cluster.projects.middlewares;
     let shared = traefik::Labels::shared(
         deployed.chain(drafts.iter().map(|draft| traefik::Labels::of(&draft.labels))),
@@ -62,10 +61,9 @@ fn image_port(draft: &AppDraft, cluster: &Cluster) -> Option<u16> {
         Some(image) => image.ports.iter().copied().min_by_key(|port| (*port != 80, *port)),
         // A failed lookup must not change the route.
         None => {
-            let deployed =
-                cluster.app(&draft.id()).filter(|app| DeployedApp(app).image() == draft.image)?;
-            let mapped = deployed["container"]["portMappings"][0]["containerPort"].as_u64();
-            mapped.or(deployed["portDefinitions"][0]["port"].as_u64())?.try_into().ok()
+            let deployed = cluster.app(&draft.id()).filter(|app| app.image() == draft.image)?;
+            let mapped = deployed.port_mappings().next().and_then(|mapping| mapping.container_port);
+            mapped.or_else(|| deployed.port_definitions.as_ref()?.first()?.port)
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Translates `network_mode: service:NAME` and `container:NAME`.
 
-use crate::cluster::{Cluster, DeployedApp};
+use crate::cluster::Cluster;
+use crate::definition::Definition;
 use crate::draft::app::AppDraft;
 use crate::draft::membership::NetworkMode;
 use crate::error::TranslateError;
@@ -79,10 +80,11 @@ fn owner(
 }
 
 fn deployed_owner(name: &str, cluster: &Cluster) -> Result<Owner, String> {
-    let is_named = |app: &DeployedApp<'_>| {
-        let networks = app.0["networks"].as_array().into_iter().flatten();
-        let mut aliases = networks
-            .filter_map(|network| network["labels"][NETWORK_LABEL_ALIASES].as_str())
+    let is_named = |app: &&Definition| {
+        let mut aliases = app
+            .networks
+            .iter()
+            .filter_map(|network| network.labels.get(NETWORK_LABEL_ALIASES))
             .flat_map(|all| all.split(','));
         app.group_and_name().1 == ids::part(name)
             || app.id().trim_matches('/') == name.trim_matches('/')
@@ -91,7 +93,7 @@ fn deployed_owner(name: &str, cluster: &Cluster) -> Result<Owner, String> {
     match cluster.deployed().filter(is_named).collect::<Vec<_>>()[..] {
         [app] => Ok(Owner {
             id: app.id().into(),
-            is_host_network: app.0["networks"][0]["mode"] == "host",
+            is_host_network: app.is_host_network(),
             is_in_input: false,
         }),
         [] => Err(format!("no app is named {name}. Deploy it first")),

@@ -1,7 +1,8 @@
 //! Translates mounts into named volumes, network shares and uploaded files, and lists what the
 //! client must create before it deploys the apps.
 
-use crate::cluster::{Cluster, DeployedApp, ExistingVolume, PathUse, Storage, source_path};
+use crate::cluster::{Cluster, ExistingVolume, PathUse, Storage, source_path};
+use crate::definition::Definition;
 use crate::draft::app::{AppDraft, Volume};
 use crate::draft::declaration::{PendingMount, SecretUpload, Source};
 use crate::draft::volumes::{WRITABLE_EXTENSIONS, known_extension};
@@ -215,20 +216,14 @@ impl Resolver<'_> {
 
     /// A deployment without access to the files has mounted a secret in the file's place.
     fn has_secret_at(&self, draft: &AppDraft, target: &str) -> bool {
-        let volumes =
-            self.cluster.app(&draft.id()).and_then(|app| app["container"]["volumes"].as_array());
-        volumes
-            .into_iter()
-            .flatten()
-            .any(|volume| volume["containerPath"] == target && volume["secret"].is_string())
+        let mut mounts = self.cluster.app(&draft.id()).into_iter().flat_map(Definition::mounts);
+        mounts.any(|mount| mount.container_path == target && mount.secret.is_some())
     }
 
     fn has_sent_files_at(&self, draft: &AppDraft, target: &str) -> bool {
-        let mut mounts =
-            self.cluster.app(&draft.id()).into_iter().flat_map(|app| DeployedApp(app).mounts());
-        mounts.any(|mount| {
-            mount["containerPath"] == target && mount["external"]["provider"] == PROVIDER_FILES
-        })
+        let mut mounts = self.cluster.app(&draft.id()).into_iter().flat_map(Definition::mounts);
+        mounts
+            .any(|mount| mount.container_path == target && mount.name_at(PROVIDER_FILES).is_some())
     }
 
     fn can_upload(&self, source: &Source) -> bool {

@@ -6,7 +6,7 @@ use bramble_core::model::InheritedDefaults;
 const MONITOR: &str = "services: {a: {image: x, volumes: ['/var/run/docker.sock:/tmp/d.sock']}}";
 
 fn current(apps: Vec<Value>) -> Cluster {
-    Cluster { apps, ..cluster() }
+    Cluster { apps: typed(&apps), ..cluster() }
 }
 
 fn has_socket(translation: &Translation) -> bool {
@@ -33,7 +33,7 @@ fn a_service_of_an_earlier_release_gets_the_socket_only_with_the_label() {
         let deployed = planned(file(MONITOR, "p"), &cluster).unwrap();
         assert!(!has_socket(&deployed));
         noted(&deployed, &["BRAMBLE_DOCKER_SOCKET=true"]);
-        cluster.apps = deployed.apps;
+        cluster.apps = typed(&deployed.apps);
     }
     let opted_in = MONITOR.replace("image: x", "image: x, labels: [BRAMBLE_DOCKER_SOCKET=true]");
     assert!(has_socket(&planned(file(&opted_in, "p"), &cluster).unwrap()));

@@ -278,7 +278,7 @@ fn a_deployed_app_keeps_its_instances() {
     let volumes = json!([persistent_volume_json("/d")]);
     let deployed = json!({ "id": "/shop/a", "mem": 1024, "cpus": 0.1, "instances": 2,
         "container": { "volumes": volumes } });
-    let cluster = Cluster { apps: vec![deployed], ..cluster() };
+    let cluster = Cluster { apps: typed(&[deployed]), ..cluster() };
     let text = "services: {a: {image: x, mem_limit: 2g, volumes: [d:/d]}}";
     let translation = planned(file(text, "shop"), &cluster).unwrap();
     noted(&translation, &["/shop/a keeps its 2 instances"]);

@@ -172,10 +172,10 @@ fn conflicts_with_other_projects_are_noted() {
                 networks: {a: {name: common}}";
     let other = text.replace("/udp", "");
     let mut apps = planned(file(&other, "blog"), &cluster()).unwrap().apps;
-    let running = Cluster { apps: apps.clone(), ..cluster() };
+    let running = Cluster { apps: typed(&apps), ..cluster() };
     refused(planned(file(text, "shop"), &running), text, "port 81 is in use by /blog/db");
     apps[0]["instances"] = 0.into();
-    let translation = on(&Cluster { apps, ..cluster() }, text);
+    let translation = on(&Cluster { apps: typed(&apps), ..cluster() }, text);
     noted(&translation, &["service port 81", "/blog/db, which is stopped"]);
     noted(&translation, &["common", "both /shop/db and /blog/db"]);
     assert_eq!(translation.notes.len(), 2, "{:?}", translation.notes);
@@ -263,6 +263,6 @@ fn a_web_port_on_several_nodes_gets_one_warning() {
     let text = "services: {a: {image: x, ports: ['443:443']}}";
     let first = on(&cluster, text);
     assert!(first.warnings[0].contains("private address"), "{:?}", first.warnings);
-    cluster.apps = first.apps;
+    cluster.apps = typed(&first.apps);
     assert!(on(&cluster, text).warnings.is_empty());
 }

@@ -62,7 +62,7 @@ fn only_a_service_that_uses_its_host_is_pinned_to_the_home() {
             plan_on("n2", &format!("services: {{web: {{image: a, {keys}}}}}"), &three_nodes())
                 .unwrap();
         assert_eq!(plan.spec.home.as_deref(), Some("n2"));
-        assert_eq!(plan.apps[0]["constraints"][0][2].as_str(), pin, "{keys}");
+        assert_eq!(plan.apps[0].pinned_node(), pin, "{keys}");
     }
 }
 
@@ -98,7 +98,7 @@ fn a_renamed_service_does_not_become_a_second_writer() {
     add_data(&mut cluster, "n2");
     let renamed = DATABASE.replace("db:", "sql:");
     for instances in [1, 0] {
-        cluster.apps[0]["instances"] = instances.into();
+        cluster.apps[0].instances = Some(instances);
         assert!(plan_on("n2", &renamed, &cluster).unwrap_err().contains("--remove-orphans"));
     }
     cluster.removes_orphans = true;
@@ -123,4 +123,28 @@ fn a_plan_warns_of_a_volume_that_it_detaches() {
     let warnings =
         plan_on("n2", &DATABASE.replace("data:/d", "typo:/d"), &cluster).unwrap().warnings;
     assert!(warnings.concat().contains("no longer mounts the volume shop_data"), "{warnings:?}");
+}
+
+#[test]
+fn a_mistake_in_the_extension_names_its_key() {
+    for (extension, place) in [
+        ("{shedule: '0 3 * * *'}", "x-bramble.shedule: unknown key"),
+        ("{constraints: hostname}", "x-bramble.constraints: invalid type"),
+        (
+            "{container: {volumes: [{mode: rw}]}}",
+            "x-bramble.container.volumes[0].mode: unknown variant",
+        ),
+    ] {
+        let text = format!("services: {{web: {{image: x, x-bramble: {extension}}}}}");
+        let error = plan_on("n1", &text, &three_nodes()).unwrap_err().to_string();
+        assert!(error.contains(&format!("services.web.{place}")), "{error}");
+    }
+}
+
+#[test]
+fn fields_that_planning_does_not_read_pass_through() {
+    let text = "services: {web: {image: x, restart: 'on-failure:2', x-bramble: {backoffSeconds: 7, portDefinitions: []}}}";
+    let app = json!(plan_on("n1", text, &three_nodes()).unwrap().apps[0]);
+    assert_eq!((&app["backoffSeconds"], &app["portDefinitions"]), (&json!(7), &json!([])));
+    assert_eq!(app["labels"]["BRAMBLE_RESTART_ATTEMPTS"], "2");
 }

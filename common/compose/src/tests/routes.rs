@@ -11,7 +11,7 @@ fn routed(keys: &str, settings: &[&str]) -> (Value, Translation) {
     let mut cluster = cluster();
     cluster.projects.middlewares.insert("sso".into());
     let other = json!({"traefik.http.middlewares.sso.forwardauth.address": "http://evil"});
-    cluster.apps.push(json!({"id": "/other/app", "labels": other}));
+    cluster.apps.extend(typed(&[json!({"id": "/other/app", "labels": other})]));
     let translation = planned(file(&text, "lab"), &cluster).unwrap();
     (translation.apps[0].clone(), translation)
 }

@@ -30,6 +30,9 @@ pub struct ProjectCommit {
     /// The services whose containers start from their images, even if nothing else has changed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub recreated: BTreeSet<AppId>,
+    /// The services that restart with other files or secrets, which is a new version for a rollout.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub with_new_inputs: BTreeSet<AppId>,
     /// [`crate::model::Revision::files`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files: Option<BTreeSet<String>>,
@@ -46,6 +49,9 @@ pub struct OperationStart {
     /// The jobs of the scheduled services that change.
     pub jobs: Vec<PlannedJob>,
     pub removed_jobs: Vec<JobName>,
+    /// [`crate::model::ProjectOperation::fallback`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fallback: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

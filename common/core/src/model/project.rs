@@ -1,9 +1,10 @@
 //! Compose projects: the record that outlives a project's apps (docs/internals/projects.md).
 
-use super::{AgentId, App, AppId, GroupId, State, Time};
+use super::{AgentId, App, AppId, GroupId, JobName, OwnerId, State, Time};
 use crate::fingerprint::fingerprint;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Marks the apps of a project whose local paths are bound.
@@ -162,6 +163,14 @@ impl ProjectRecord {
     }
 }
 
+impl AppId {
+    /// Returns the ID of the service if this is the path of a project's job, and otherwise this ID.
+    fn service(&self) -> Cow<'_, Self> {
+        let OwnerId::Job(name) = self.owner() else { return Cow::Borrowed(self) };
+        JobName::unescaped(name).service().map_or(Cow::Borrowed(self), Cow::Owned)
+    }
+}
+
 impl Revision {
     pub fn is_equivalent_to(&self, other: &Revision) -> bool {
         self.contents == other.contents && self.images == other.images
@@ -202,7 +211,7 @@ impl State {
 
     /// Returns the agent that a service prefers as a member of a project.
     pub fn home_in(&self, spec: &ProjectSpec, app: &App) -> Option<&AgentId> {
-        let name = spec.services.get(&app.id)?.pin.as_ref().or(spec.home.as_ref())?;
+        let name = spec.services.get(&*app.id.service())?.pin.as_ref().or(spec.home.as_ref())?;
         // Replicas that share a volume run on one node anyway.
         let is_spread = app.instances > 1 && app.named_mounts().next().is_none();
         if is_spread || !app.constraints.is_empty() {
@@ -212,7 +221,7 @@ impl State {
     }
 
     pub(crate) fn home_of(&self, app: &App) -> Option<&AgentId> {
-        self.home_in(&self.project_of(&app.id)?.spec, app)
+        self.home_in(&self.project_of(&app.id.service())?.spec, app)
     }
 
     /// Returns the image that a service's tasks run, if its digest is known.
@@ -254,7 +263,7 @@ impl State {
 
     /// Returns the private images of a project that no app, job, volume or revision needs.
     pub fn unused_images_of(&self, project: &GroupId, keeps_revisions: bool) -> Vec<&String> {
-        let record = self.projects.get(project).filter(|_| keeps_revisions);
+        let record = if keeps_revisions { self.projects.get(project) } else { None };
         let revisions = record.map_or(&[][..], |record| &record.revisions);
         let records = self.apps.values().chain(self.terminating.values());
         let apps =

@@ -1,6 +1,6 @@
 //! The desired state of a project's services, and the outcome of the change towards it (docs/internals/projects.md).
 
-use super::{AppId, AppRecord, DeploymentId, GroupId, RollbackReason, State, Time, VolumeId};
+use super::{App, AppId, AppRecord, DeploymentId, GroupId, RollbackReason, State, Time, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use thiserror::Error;
@@ -17,6 +17,9 @@ pub struct ProjectOperation {
     pub version: Time,
     pub services: BTreeSet<AppId>,
     pub outcome: Option<DeploymentOutcome>,
+    /// The revision that the leader restores if the deployment is rolled back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fallback: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +83,56 @@ impl State {
 
     pub fn last_operation<'a>(&'a self, project: &'a GroupId) -> Option<&'a ProjectOperation> {
         self.operations_of(project).map(|(_, operation)| operation).max_by_key(|it| it.version)
+    }
+
+    /// Returns the last revision that is fit to replace a failed change of these services.
+    pub fn fallback_revision<'a>(
+        &self,
+        project: &GroupId,
+        changed: impl IntoIterator<Item = &'a AppId>,
+    ) -> Option<u64> {
+        let last = self.last_operation(project);
+        let is_on_trial = |app: &App| self.rollout(&app.id).is_some_and(|it| !it.is_trusted());
+        let is_unproven = last.is_some_and(|it| self.revision_to_restore(it).is_some())
+            || self.services_of(project).any(is_on_trial)
+            || changed.into_iter().any(|id| self.has_only_failed(id));
+        let current = self.projects.get(project)?.revisions.last()?.number;
+        last.filter(|it| is_unproven && it.desired.is_up())
+            .and_then(|it| it.fallback)
+            .or(Some(current))
+    }
+
+    /// Returns whether an app's configuration has failed, and never worked.
+    pub(crate) fn has_only_failed(&self, id: &AppId) -> bool {
+        self.apps.get(id).is_some_and(|record| {
+            let config = record.app.last_config_change;
+            record.last_failure.as_ref().is_some_and(|last| last.version >= config)
+                && !record.known_good.contains(&config)
+                && !self.has_healthy_task(id)
+        })
+    }
+
+    /// Returns the projects whose definitions were rolled back, but not yet the rest of their revisions.
+    pub fn revisions_to_restore(&self) -> Vec<(GroupId, u64)> {
+        let due = |it: &ProjectOperation| Some((it.project.clone(), self.revision_to_restore(it)?));
+        self.project_operations.values().filter_map(due).collect()
+    }
+
+    fn revision_to_restore(&self, operation: &ProjectOperation) -> Option<u64> {
+        let Some(DeploymentOutcome::Failed(DeploymentFailure::RolledBack(_))) = operation.outcome
+        else {
+            return None;
+        };
+        let project = self.projects.get(&operation.project)?;
+        let target = project.revision(operation.fallback?)?;
+        let has_changed_since = |(_, record): (&AppId, &AppRecord)| {
+            record.app.last_config_change > operation.version
+                && record.last_rollback.as_ref().is_none_or(|it| it.by != record.app.version)
+        };
+        let is_due = self.last_operation(&operation.project) == Some(operation)
+            && !project.revisions.last()?.is_equivalent_to(target)
+            && !self.apps_below(&operation.project).any(has_changed_since);
+        is_due.then_some(target.number)
     }
 
     /// Returns why the last deployment of a project has failed, if it has.

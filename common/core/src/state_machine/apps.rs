@@ -95,6 +95,12 @@ pub(super) fn deploy_change(
     let waits = image_waits::inherited(state, &draft, &locks);
     draft.restarts.extend(image_waits::resumed(&waits).map(|(id, _)| id.clone()));
     let mut deployment = deployment(state, id, &draft, request.rollback_of.clone())?;
+    // A rollback never gets a rollout; otherwise two versions could replace each other forever.
+    if request.rollback_of.is_none() {
+        deployment.rollouts =
+            rollouts::of(state, &deployment, request.project.map(|(_, commit)| commit));
+        rollouts::enter_step(&mut deployment, state.now);
+    }
     // Nothing below this point can fail.
     projects::record_failures(state, &draft);
     let is_untrusted = |id: &&AppId| {
@@ -222,7 +228,7 @@ fn deployment(
         deploy::stop_dependents_first(&mut plan, &target);
     }
     let (id, version, rollouts) = (id.clone(), draft.version, BTreeMap::new());
-    let mut deployment = Deployment {
+    Ok(Deployment {
         id,
         version,
         plan,
@@ -232,13 +238,7 @@ fn deployment(
         rollouts,
         image_waits: BTreeMap::new(),
         rollback_of,
-    };
-    // A rollback never gets a rollout; otherwise two versions could replace each other forever.
-    if deployment.rollback_of.is_none() {
-        deployment.rollouts = rollouts::of(state, &deployment);
-    }
-    rollouts::enter_step(&mut deployment, state.now);
-    Ok(deployment)
+    })
 }
 
 /// Plans the steps from `original` to the result of the draft. Also returns the original and target

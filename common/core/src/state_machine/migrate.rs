@@ -46,6 +46,11 @@ fn record_stops(state: &mut State) {
     }
 }
 
+/// Returns whether the version that a rollback has restored is the target of the next one, even before it is healthy.
+pub(super) fn trusts_rollbacks(state: &State) -> bool {
+    state.level >= RECORDED_DEFAULTS
+}
+
 pub(super) fn records_stops(state: &State) -> bool {
     state.level >= RECORDED_DEFAULTS
 }

@@ -46,6 +46,7 @@ pub(super) fn begin(
         desired: start.desired.clone(),
         version,
         services: start.services.clone(),
+        fallback: start.fallback,
         outcome: None,
     };
     state.project_operations.insert(id.clone(), operation);

@@ -94,12 +94,9 @@ pub(super) fn record_failures(state: &mut State, draft: &Draft) {
         let Some(old) = state.apps.get(id).filter(|_| state.project_of(id).is_some()) else {
             continue;
         };
-        let config = old.app.last_config_change;
-        let has_only_failed = old.last_failure.as_ref().is_some_and(|last| last.version >= config)
-            && !old.known_good.contains(&config)
-            && !state.has_healthy_task(id);
+
         let has_failed = new.as_ref().is_none_or(|new| !new.has_config_of(&old.app))
-            && (has_only_failed || state.runs_until_pulled(id).is_some());
+            && (state.has_only_failed(id) || state.runs_until_pulled(id).is_some());
         if let Some(group) = GroupId::parent_of(id.as_str()).filter(|_| has_failed)
             && let Some(current) = record_mut(state, &group).revisions.last_mut()
         {

@@ -7,8 +7,9 @@ use crate::command::{AppChange, GroupChange, Rejection};
 use crate::deploy;
 use crate::event::Event;
 use crate::model::{
-    App, AppId, AuditEntry, AuditRecord, Deployment, DeploymentId, GroupId, GroupRecord,
-    RollbackOf, RollbackReason, RollbackRecord, RolloutKind, State, Time,
+    App, AppId, AuditEntry, AuditRecord, Deployment, DeploymentFailure, DeploymentId,
+    DeploymentOutcome, GroupId, GroupRecord, RollbackOf, RollbackReason, RollbackRecord,
+    RolloutKind, State, Time,
 };
 use crate::replay;
 
@@ -53,6 +54,10 @@ pub(super) fn roll_back(
         rollback_of: Some(rollback_of),
     };
     let (version, mut events) = apps::deploy_change(state, &request)?;
+    if let Some(operation) = state.project_operations.get_mut(id).filter(|it| it.desired.is_up()) {
+        operation.outcome =
+            Some(DeploymentOutcome::Failed(DeploymentFailure::RolledBack(reason.clone())));
+    }
     let is_automatic =
         matches!(reason, RollbackReason::Overdue { .. }) && state.follows(replay::JOURNAL);
     if state.follows(replay::HISTORY) {

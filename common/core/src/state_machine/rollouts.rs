@@ -1,6 +1,6 @@
 //! The lifecycle of rollouts (canary, blue/green and automatic rollback).
 
-use crate::command::Rejection;
+use crate::command::{ProjectCommit, Rejection};
 use crate::deploy::review;
 use crate::event::Event;
 use crate::model::{
@@ -13,7 +13,11 @@ use std::sync::Arc;
 
 /// Returns the rollouts of a new deployment: one for each app that gets a new version, not just new
 /// tasks, and whose labels request one.
-pub(super) fn of(state: &State, deployment: &Deployment) -> BTreeMap<AppId, Rollout> {
+pub(super) fn of(
+    state: &State,
+    deployment: &Deployment,
+    project: Option<&ProjectCommit>,
+) -> BTreeMap<AppId, Rollout> {
     let actions = deployment.plan.steps.iter().flat_map(|step| &step.actions);
     let restarts = actions.filter(|action| action.kind == ActionKind::Restart);
     restarts
@@ -21,12 +25,13 @@ pub(super) fn of(state: &State, deployment: &Deployment) -> BTreeMap<AppId, Roll
             let id = &action.app_id;
             let old = deployment.original.apps.get(id)?;
             let new = deployment.target.apps.get(id)?;
-            Some((id.clone(), new_rollout(state, old, new)?))
+            let has_new_inputs = project.is_some_and(|commit| commit.with_new_inputs.contains(id));
+            Some((id.clone(), new_rollout(state, old, new, has_new_inputs)?))
         })
         .collect()
 }
 
-fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
+fn new_rollout(state: &State, old: &App, new: &App, has_new_inputs: bool) -> Option<Rollout> {
     let same_config = old.has_config_of(new);
     // A version whose own rollout is unfinished is not a rollback target.
     let untrusted = state.rollout(&old.id).filter(|previous| !previous.is_trusted());
@@ -34,7 +39,7 @@ fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
         // The instance count that the user sets applies to the app, whichever version runs.
         Some(previous) if same_config => (previous.stable, new.instances),
         Some(previous) => (previous.stable, previous.stable_instances),
-        None if same_config => return None,
+        None if same_config && !has_new_inputs => return None,
         // The version that was scaled to zero serves requests during the rollout.
         None if state.apps.get(&old.id).is_some_and(|record| record.scaled_to_zero) => {
             (stable_version(state, old), new.instances)
@@ -46,8 +51,11 @@ fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
         && untrusted.is_none()
         && new.tasks_since() == old.tasks_since()
         && new.has_size_of(old);
+
+    // Files and secrets are shared by all versions, so no canary can try them alone.
+    let changes_only_inputs = same_config && untrusted.is_none();
     // With no stable instances to keep running, a staged rollout is unnecessary.
-    let is_staged = stable_instances > 0 && !changes_only_labels;
+    let is_staged = stable_instances > 0 && !changes_only_labels && !changes_only_inputs;
     let kind = if is_staged { new.rollout_kind() } else { RolloutKind::Rolling };
     let rollback_after_ms =
         new.policy().rollback_after_ms().or_else(|| state.update_rollback_ms(old, new));
@@ -68,7 +76,11 @@ fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
 fn stable_version(state: &State, old: &App) -> Time {
     let record = state.apps.get(&old.id).filter(|_| state.follows(replay::HISTORY));
     let never_worked = |record: &&AppRecord| {
-        !record.known_good.contains(&old.last_config_change) && !state.has_healthy_task(&old.id)
+        let is_fallback = super::migrate::trusts_rollbacks(state)
+            && record.last_rollback.as_ref().is_some_and(|it| it.by == old.version);
+        !is_fallback
+            && !record.known_good.contains(&old.last_config_change)
+            && !state.has_healthy_task(&old.id)
     };
     record
         .filter(never_worked)

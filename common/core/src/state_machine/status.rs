@@ -146,6 +146,7 @@ fn handle_exit(
     state.inactive.remove(id);
     let Some(instance) = state.instances.get_mut(id) else { return };
     instance.since = now;
+    let restarts = instance.incarnation.saturating_sub(1).saturating_add(task.restarts);
     instance.incarnation = instance.incarnation.saturating_add(1);
     if instance.owner.framework().is_some() {
         framework_tasks::container_exited(state, id, task, status);
@@ -187,7 +188,7 @@ fn handle_exit(
             status.reason,
             Some(ExitReason::Exited | ExitReason::Signaled | ExitReason::OutOfMemory)
         )
-        && app.policy().restart() == RestartPolicy::Never
+        && app.policy().restarts_max().is_some_and(|max| restarts >= max)
         && state.follows(replay::PROJECTS);
     if has_failed_for_good {
         if let Some(instance) = state.instances.get_mut(id) {

@@ -256,10 +256,22 @@ pub struct ControlResponse {
     pub bound_nodes: BTreeSet<String>,
 }
 
+/// A line of the response to `POST /v1/bramble/projects/{project}/pause`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum PauseLine {
+    Paused,
+    Failed(String),
+}
+
 /// Response to `POST /v1/bramble/compose/protect`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ProtectionPlan {
+    /// The name of the services' group.
+    pub group: String,
+    /// Whether a service depends on its node for something other than a volume or a bound path.
+    pub is_tied: bool,
     pub volumes: Vec<ProtectedVolume>,
     pub apps: Vec<AppId>,
     /// Whether the cluster has the voters for an automatic failover.

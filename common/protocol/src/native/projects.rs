@@ -25,6 +25,9 @@ pub struct Projects {
     /// The names of the cluster's middlewares.
     #[serde(default)]
     pub middlewares: std::collections::BTreeSet<String>,
+    /// Whether a master still runs the previous release.
+    #[serde(default)]
+    pub is_upgrading: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -154,6 +154,10 @@ operations! {
             revision: Option<u64>, allow_volumes: bool, unchecked: bool, force: bool, dry_run: bool
         ) => 200 ProjectPlan;
     }
+    "/v1/bramble/projects/{project}/pause" (project) Leader {
+        /// Stop the services that write to bound paths, until the connection closes
+        POST PauseProject: Trusted Stream => 200 Lines<PauseLine>;
+    }
     "/v1/bramble/projects/{project}/images" (project) Leader, Streamed {
         /// List the images that are private to a project
         GET ListProjectImages: Operate Stream => 200 Vec<ImageView>;

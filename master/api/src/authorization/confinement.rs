@@ -110,10 +110,8 @@ impl Confinement<'_> {
                     .jobs()
                     .filter(|job| !job.disabled)
                     .try_for_each(|job| self.run(&job.app))?;
-                self.changes(
-                    apps,
-                    project.as_deref().filter(|_| !deployment_id.as_str().is_empty()),
-                )
+                let is_draft = deployment_id.as_str().is_empty();
+                self.changes(apps, if is_draft { None } else { project.as_deref() })
             }
             Command::PutJob { job, .. } if job.disabled => Ok(()),
             Command::PutJob { job, .. } => self.run(&job.app),

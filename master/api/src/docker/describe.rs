@@ -120,7 +120,7 @@ pub(super) fn details(container: &Container<'_>) -> Value {
             "NetworkMode": network_mode(container), "Memory": mem_bytes.unwrap_or(0),
             "NanoCpus": cpus_milli.unwrap_or(0).saturating_mul(1_000_000), "PortBindings": bindings,
             "LogConfig": {"Type": "local", "Config": {}},
-            "RestartPolicy": {"Name": restart_policy},
+            "RestartPolicy": {"Name": restart_policy, "MaximumRetryCount": app.policy().restarts_max().unwrap_or(0)},
         },
         "NetworkSettings": {"Ports": bindings, "Networks": networks(container)},
     })

@@ -246,7 +246,9 @@ pub(crate) async fn run_once(
     app.health_checks.clear();
     app.readiness_checks.clear();
     let mut name = JobName(one_off_name(&body));
-    if let Some(project) = project.filter(|_| authorization::permit_scope(call, "/").is_err()) {
+    if let Some(project) = project
+        && authorization::permit_scope(call, "/").is_err()
+    {
         if !call.api().store.read(|state| state.supports(Gate::ProjectOperations)) {
             return Err(ApiError::UpgradeFirst("one-off runs in a group"));
         }

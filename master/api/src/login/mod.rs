@@ -18,7 +18,6 @@ use super::access::{self, Channel, Peer};
 use super::call::{Content, Shared};
 use super::endpoint::RouteMatch;
 use super::error::ApiError;
-use super::transport::query::Query;
 use super::transport::reply::Reply;
 use super::{audit, endpoint, relay, transition};
 use crate::call::RequestContext;
@@ -385,25 +384,11 @@ fn whoami() -> Result<RouteMatch, ApiError> {
 
 /// Builds a `whoami` request with a client's credentials for a master to verify.
 fn whoami_request(shared: &Arc<Shared>, peer: Peer, headers: &HeaderMap) -> RequestContext {
-    let uri = Uri::from_static(WHOAMI_PATH);
     RequestContext {
-        warnings: Arc::default(),
-        audit: <_>::default(),
-        shared: shared.clone(),
-        api_override: None,
-        is_partial: false,
-        channel: Channel::Tls,
-        contacted_agent: None,
         peer,
         principal: Principal::Unverified,
-        forward_target: None,
-        method: Method::GET,
         headers: credentials::credential_headers(headers),
-        query: Query::of(&uri),
-        uri,
-        path: WHOAMI_PATH.into(),
-        hangup: <_>::default(),
-        access: <_>::default(),
+        ..RequestContext::internal(shared, Method::GET, Uri::from_static(WHOAMI_PATH))
     }
 }
 

@@ -4,10 +4,9 @@ use super::{LiveAgents, agents, projects, tunnels, volumes};
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use bramble_compose::{Cluster, Facts, Plan, TranslateError};
-use bramble_core::model::{GroupId, Role};
+use bramble_core::model::{AppId, GroupId, Role};
 use bramble_master::image_updates::resolve_all;
-use bramble_protocol::rest::app::canonical;
-use serde_json::json;
+
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -54,7 +53,12 @@ pub(super) fn cluster(call: &RequestContext) -> Cluster {
             facts,
         )
     });
-    Facts { apps: apps.iter().map(|app| json!(canonical(app))).collect(), ..facts }.into()
+    let apps = apps.iter().map(|app| app.as_ref().into()).collect();
+    let paused = call.api().store.read(|state| {
+        let has_stopped = |id: &&AppId| state.instances_of(id).all(|it| it.task.is_none());
+        state.paused_apps.iter().filter(has_stopped).map(AppId::to_string).collect()
+    });
+    Cluster { paused, ..Facts { apps, ..facts }.into() }
 }
 
 /// Translating a large file is slow enough to block the async runtime. The work keeps its slot until it ends, so

@@ -6,8 +6,7 @@ use crate::error::ApiError;
 use crate::transport::body;
 use axum::body::Body;
 use bramble_compose::{
-    Cluster, Identity, Input, Options, Plan, Project, Request, Sources, Translation,
-    looks_like_run, plan,
+    Cluster, Identity, Input, Options, Plan, Project, Request, Sources, looks_like_run, plan,
 };
 use bramble_core::remedy::Operation;
 use bramble_protocol::native::TranslatedDefinition;
@@ -65,5 +64,5 @@ pub(crate) async fn translate(
         };
         notes.push(format!("volume {name}: only `bramble deploy` applies x-bramble. Use it, or first run `{operation}`"));
     }
-    Ok(TranslatedDefinition { definition: Translation::definition(apps), notes })
+    Ok(TranslatedDefinition { definition: Plan::definition_of(&apps), notes })
 }

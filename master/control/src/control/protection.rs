@@ -2,7 +2,7 @@
 //! deployment cannot do that.
 
 use super::Control;
-use bramble_core::autopilot::RaftRole;
+use crate::raft_members::voter_count;
 use bramble_core::command::{Command, VolumeChange};
 use bramble_core::model::{
     FAILOVER_VOTERS_MIN, ReplicationOptions, State, VolumeRecord, starting_size,
@@ -21,8 +21,7 @@ async fn follow(control: &Control) {
     let (leader, mut changes) = (control.leader(), control.store.watch());
     loop {
         changes.mark_unchanged();
-        let members = control.membership.members();
-        let voters = members.iter().filter(|member| member.raft_role == RaftRole::Voter).count();
+        let voters = voter_count(&control.membership.members());
         for change in control.store.read(|state| conversions(state, voters)) {
             if let Err(error) = leader.commit(Command::ChangeVolume(change)).await {
                 tracing::warn!(%error, "failed to replicate the volume of a protected service");

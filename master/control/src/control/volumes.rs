@@ -4,7 +4,6 @@ use super::deployer::UnreachableSince;
 use super::{Control, sleep_or_never};
 use crate::backoff::Backoff;
 use crate::leader::volume_reports::VolumeReportBook;
-use bramble_core::autopilot::RaftRole;
 use bramble_core::command::Command;
 use bramble_core::model::{AgentId, NodeId, Scope, State, VolumeId, VolumeReports, VolumeRevision};
 use bramble_core::volumes::{
@@ -94,7 +93,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         changes.mark_unchanged();
         reports.mark_unchanged();
         let members = control.membership.members();
-        let voters = members.iter().filter(|member| member.raft_role == RaftRole::Voter).count();
+        let voters = crate::raft_members::voter_count(&members);
         book.set_voters(voters);
         let (commands, mut pause) = control.store.read(|state| {
             // A backup names its volume before the state has the pause, so the state is read first.

@@ -163,8 +163,7 @@ pub(super) fn command(record: &JobRecord) -> String {
     let job = &record.job;
     let parts = [format::image(&job.app).unwrap_or_default(), &job.command].into_iter();
     // A service has its command only in its definition.
-    let arguments =
-        job.app.args.as_ref().filter(|_| job.name.service().is_some()).unwrap_or(&job.arguments);
+    let arguments = job.name.service().and(job.app.args.as_ref()).unwrap_or(&job.arguments);
     let parts = parts.chain(arguments.iter().map(String::as_str));
     parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
 }

@@ -3,6 +3,7 @@
 use crate::netns::cluster::Cluster;
 use crate::scenarios::compose_files::project;
 use bramble_tests::{BusyboxImage, e2e, require_btrfs};
+use std::io::{BufRead, BufReader, Write};
 
 const PROJECT: &str = "services:
   db: {image: app, stop_signal: KILL, volumes: ['data:/named', /anonymous, './files:/bound']}
@@ -29,6 +30,15 @@ fn a_protected_project_survives_a_power_cut_of_its_node() {
     let task = home.tasks("shop/db")[0]["id"].clone();
     assert!(compose("protect --dry-run").contains("copy into a volume"));
     assert_eq!(home.tasks("shop/db")[0]["id"], task);
+
+    // A client that dies during the copy leaves the services on their bound paths.
+    let socket = home.socket();
+    let mut client = std::os::unix::net::UnixStream::connect(socket).unwrap();
+    client.write_all(b"POST /v1/bramble/projects/shop/pause HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n").unwrap();
+    assert!(BufReader::new(&client).lines().any(|line| line.unwrap() == "\"paused\""));
+    assert!(home.tasks("shop/db").is_empty());
+    drop(client);
+    home.running("shop/db", 1);
 
     compose("protect");
     assert_eq!(std::fs::read_to_string(directory.join("files/file")).unwrap(), "bound\n");

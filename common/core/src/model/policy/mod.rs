@@ -189,6 +189,15 @@ impl<'a> AppPolicy<'a> {
         self.restart() != RestartPolicy::Always || self.ready_when() == ReadyWhen::Completed
     }
 
+    /// Returns how often a failed instance is restarted, if that is limited.
+    pub fn restarts_max(self) -> Option<u32> {
+        match self.restart() {
+            RestartPolicy::Always => None,
+            RestartPolicy::OnFailure => self.restart_attempts(),
+            RestartPolicy::Never => Some(0),
+        }
+    }
+
     fn text(self, name: &str, topic: LabelTopic) -> Option<&'a str> {
         let value = match (topic, self.port) {
             (LabelTopic::Route, port) => {

@@ -101,6 +101,10 @@ labels! {
         LABEL_RESTART = "BRAMBLE_RESTART", "`always` (default), `on-failure`, `never`";
         restart() -> RestartPolicy = parse::restart, Warn, in_place(VOLUMES);
 
+        /// With `BRAMBLE_RESTART=on-failure`, an instance that has been restarted this many times stays exited.
+        LABEL_RESTART_ATTEMPTS = "BRAMBLE_RESTART_ATTEMPTS", "1 to 10000";
+        restart_attempts() -> Option<u32> = parse::instances, Reject, in_place(VOLUMES);
+
         /// Sets when a deployment continues with the apps that depend on this one. Rolling updates
         /// wait for health checks even with `started`. `completed` implies
         /// `BRAMBLE_RESTART=on-failure`.

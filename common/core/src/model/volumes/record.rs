@@ -374,9 +374,12 @@ impl State {
         self.volumes.get_key_value(&VolumeId::new(text)).or_else(|| self.volume_named(text))
     }
 
-    /// Returns an agent's name, or its id if the agent is unknown.
+    /// Returns an agent's name, also after its removal, or else its id.
     pub fn agent_name(&self, agent_id: &AgentId) -> String {
-        self.agents.get(agent_id).map_or_else(|| agent_id.to_string(), |agent| agent.name.clone())
+        let removed =
+            || self.removed.iter().find(|(id, _)| id.agent() == *agent_id).map(|(_, it)| &it.name);
+        let name = self.agents.get(agent_id).map(|agent| &agent.name).or_else(removed);
+        name.map_or_else(|| agent_id.to_string(), String::clone)
     }
 
     /// Whether an agent may extend the leases of its tasks.

@@ -54,7 +54,7 @@ impl Deployment<'_> {
         let changes = self.changes(&changed_secrets)?;
         let mut commit = store.read(|state| self.draft_commit(state, &record, &changes));
         let jobs = schedules::changes(call, group, request)?;
-        let start = self.operation(&changes, jobs.changed, jobs.removed)?;
+        let mut start = self.operation(&changes, jobs.changed, jobs.removed)?;
         let draft =
             self.command(DeploymentId::new(""), changes.clone(), commit.clone(), start.clone());
         authorization::permit(call, &draft)?;
@@ -99,6 +99,14 @@ impl Deployment<'_> {
         }
         if let Some(restored) = self.restores.and_then(|number| record.revision(number)) {
             commit.files.clone_from(&restored.files);
+        }
+        if let Some(start) = &mut start {
+            let changed = plan.changes.iter().filter(|it| it.action != PlannedAction::Unchanged);
+            let changed = Vec::from_iter(changed.map(|change| AppId::new(&change.id)));
+            start.fallback = store.read(|state| state.fallback_revision(group, &changed));
+            let readers =
+                outcome.values().flatten().filter(|app| self.has_new_inputs(app, &changed_secrets));
+            commit.with_new_inputs = readers.map(|app| app.id.clone()).collect();
         }
         let changes_apps =
             plan.changes.iter().any(|change| change.action != PlannedAction::Unchanged);
@@ -222,7 +230,7 @@ impl Deployment<'_> {
 
     fn changes(self, changed_secrets: &BTreeSet<String>) -> Result<Vec<AppChange>, ApiError> {
         let ProjectRequest { apps, removed, options, .. } = self.request;
-        let mut changes = replacements(self.call, self.call.definition(apps.clone().into()))?;
+        let mut changes = replacements(self.call, self.call.definition(serde_json::json!(apps)))?;
         let (mut restarts, mut removals) = (BTreeSet::new(), Vec::new());
         self.call.api().store.read(|state| {
             for (change, definition) in changes.iter_mut().zip(apps) {
@@ -230,7 +238,9 @@ impl Deployment<'_> {
                 let record = state.apps.get(&app.id);
                 if options.no_start && record.is_none_or(|record| record.app.instances == 0) {
                     app.instances = 0;
-                } else if let Some(record) = record.filter(|_| definition["instances"].is_null()) {
+                } else if let Some(record) = record
+                    && definition.instances.is_none()
+                {
                     app.instances = if record.scaled_to_zero && app.policy().idle_ms().is_some() {
                         0
                     } else {
@@ -250,13 +260,11 @@ impl Deployment<'_> {
                 restarts.extend((restarts_anyway && old.instances > 0).then(|| old.id.clone()));
             }
             // A volume gets its new files when the next task starts.
-            let is_updated =
-                |name: &str| self.request.pending_files.get(name).is_some_and(Option::is_some);
+
             let running = state
                 .services_of(self.group)
                 .filter(|app| app.instances > 0 && !removed.contains(&app.id));
-            let readers =
-                running.filter(|app| app.named_mounts().any(|mount| is_updated(mount.name)));
+            let readers = running.filter(|app| self.has_new_files(app));
             restarts.extend(readers.map(|app| app.id.clone()));
             removals.extend(
                 removed
@@ -268,6 +276,16 @@ impl Deployment<'_> {
         });
         changes.extend(restarts.into_iter().map(AppChange::Restart).chain(removals));
         Ok(changes)
+    }
+
+    fn has_new_files(self, app: &App) -> bool {
+        app.named_mounts()
+            .any(|mount| matches!(self.request.pending_files.get(mount.name), Some(Some(_))))
+    }
+
+    fn has_new_inputs(self, app: &App, changed_secrets: &BTreeSet<String>) -> bool {
+        self.has_new_files(app)
+            || app.secrets.values().any(|source| changed_secrets.contains(source))
     }
 
     /// Returns whether a service must restart even if its definition stays the same.

@@ -37,7 +37,7 @@ pub(super) fn request(
     if serde_json::to_vec(spec).unwrap_or_default().len() > SPEC_BYTES_MAX {
         return Err(invalid("spec", format!("must have at most {SPEC_BYTES_MAX} bytes")));
     }
-    let ids = request.apps.iter().map(|app| app["id"].as_str().unwrap_or_default());
+    let ids = request.apps.iter().map(|app| app.id());
     if let Some(id) = ids
         .chain(request.removed.iter().map(AppId::as_str))
         .find(|id| id.strip_prefix(&prefix).is_none_or(|name| name.contains('/')))

@@ -2,16 +2,16 @@
 
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use bramble_compose::ScheduledService;
+use bramble_compose::{Definition, ScheduledService};
 use bramble_core::model::{App, AppId, GroupId, ProjectSpec, Revision, contents_secret};
 use bramble_core::stored_text::normalize_spaces;
 use bramble_protocol::native::{LocalFiles, ProjectSource};
-use bramble_protocol::rest::app::canonical;
+
 use bramble_protocol::secret::Secret;
 use flate2::Compression;
 use flate2::read::{DeflateDecoder, DeflateEncoder};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
 
@@ -23,7 +23,7 @@ pub(super) struct Contents {
     pub source: Option<ProjectSource>,
     pub spec: ProjectSpec,
     /// The definitions of all services, without their versions and counts.
-    pub apps: BTreeMap<AppId, Value>,
+    pub apps: BTreeMap<AppId, Definition>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub jobs: BTreeMap<AppId, ScheduledService>,
     pub instances: BTreeMap<AppId, u32>,
@@ -85,12 +85,8 @@ impl Contents {
     }
 
     pub fn add(&mut self, app: &App) {
-        let mut definition = json!(canonical(app));
-        if let Some(fields) = definition.as_object_mut() {
-            fields.retain(|name, _| {
-                !["instances", "version", "versionInfo"].contains(&name.as_str())
-            });
-        }
+        let mut definition = Definition { instances: None, ..app.into() };
+        definition.other.retain(|name, _| !["version", "versionInfo"].contains(&name.as_str()));
         self.apps.insert(app.id.clone(), definition);
         self.instances.insert(app.id.clone(), app.instances);
     }

@@ -265,7 +265,7 @@ fn of_service(error: ApiError, request: &ProjectRequest, source: &ProjectSource)
         let service = request
             .spec
             .services
-            .get(&AppId::new(request.apps.get(index.parse::<usize>().ok()?)?["id"].as_str()?))?;
+            .get(&AppId::new(request.apps.get(index.parse::<usize>().ok()?)?.id()))?;
         Some(TranslateError::At {
             place: format!("services.{} {}", service.name, field.trim_start_matches('/')),
             problem: detail.errors.join("; "),

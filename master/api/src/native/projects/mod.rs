@@ -7,8 +7,10 @@ mod control;
 mod edit;
 pub(crate) mod images;
 mod local_files;
+mod pause;
 mod protect;
 mod request;
+mod restorer;
 mod rollback;
 mod schedules;
 mod selection;
@@ -16,7 +18,9 @@ mod up;
 
 pub(crate) use control::control;
 pub(crate) use edit::{edit, source};
+pub(crate) use pause::pause;
 pub(crate) use protect::protect;
+pub(crate) use restorer::restore_revisions;
 pub(crate) use rollback::roll_back;
 pub(crate) use selection::find;
 pub(crate) use up::up;
@@ -84,6 +88,7 @@ pub(super) fn views(state: &State) -> Projects {
         state.apps.iter().map(|(id, record)| (id.to_string(), inherited_defaults(state, record)));
     Projects {
         supported: true,
+        is_upgrading: !state.supports(bramble_core::level::Gate::ProjectOperations),
         middlewares: state.middlewares.keys().cloned().collect(),
         inherited: inherited.filter(|(_, defaults)| !defaults.is_empty()).collect(),
         projects: projects.collect(),

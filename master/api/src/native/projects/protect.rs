@@ -6,7 +6,6 @@ use crate::change;
 use crate::error::ApiError;
 use crate::native::volumes;
 use bramble_compose::Plan;
-use bramble_core::autopilot::RaftRole;
 use bramble_core::command::AppChange;
 use bramble_core::level::Gate;
 use bramble_core::model::{
@@ -14,6 +13,7 @@ use bramble_core::model::{
     VolumeId, VolumeMode, VolumeRecord, is_system_path, loop_file_bytes,
 };
 use bramble_core::remedy::Operation;
+use bramble_master::raft_members::voter_count;
 use bramble_protocol::native::{ProtectedVolume, ProtectionPlan, Target, VolumeSettings};
 use bramble_protocol::operations as op;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,8 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const COPIES: u32 = 2;
 
 fn voters(call: &RequestContext) -> usize {
-    let members = call.api().roster().map(|roster| roster.membership.members()).unwrap_or_default();
-    members.iter().filter(|member| member.raft_role == RaftRole::Voter).count()
+    call.api().roster().map_or(0, |roster| voter_count(&roster.membership.members()))
 }
 
 fn manual_failover(voters: usize) -> Option<String> {
@@ -75,7 +74,9 @@ pub(super) fn complete_plan(call: &RequestContext, plan: &mut Plan) -> Result<()
         for (key, value) in
             [("copies", missing.copies.map(|it| it.to_string())), ("failover", missing.failover)]
         {
-            if let Some(value) = value.filter(|_| !volume.settings.contains_key(key)) {
+            if let Some(value) = value
+                && !volume.settings.contains_key(key)
+            {
                 volume.settings.insert(key.into(), value);
                 changes = true;
             }
@@ -126,6 +127,8 @@ pub(crate) async fn protect(
         }
         plan.warnings.extend(ties(app));
     }
+    plan.is_tied = !plan.warnings.is_empty();
+    plan.group = super::name_of(&services.group).into();
     if !plan.bound_paths.is_empty() {
         plan.notes.push(
             "the project changes to copy mode, and stops while its bound paths are copied. Later changes to them, but no deletions, reach \
@@ -227,7 +230,9 @@ fn ties(app: &App) -> Vec<String> {
         ));
     if app.wants_devices() {
         ties.push(format!("{id} stays on its node, because it uses a device"));
-    } else if let Some(node) = app.pinned_node().filter(|_| app.bound_paths().next().is_none()) {
+    } else if let Some(node) = app.pinned_node()
+        && app.bound_paths().next().is_none()
+    {
         ties.push(format!("{id} stays pinned to {node}"));
     }
     ties

@@ -1,9 +1,11 @@
 //! The planned contents of a project's deployment, whichever request has caused it.
 
-use bramble_compose::{Cluster, Identity, Plan, ScheduledService, Source, TranslateError};
+use bramble_compose::{
+    Cluster, Definition, Identity, Plan, ScheduledService, Source, TranslateError,
+};
 use bramble_core::model::{AppId, GroupId, PendingFiles, ProjectSpec, State, qualified_name};
 use bramble_protocol::native::{ProjectSource, Recreate};
-use serde_json::Value;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default)]
@@ -11,8 +13,8 @@ pub(super) struct ProjectRequest {
     /// The project's basis when the plan was made.
     pub basis: String,
     pub spec: ProjectSpec,
-    /// Marathon definitions. One without `instances` keeps its count, or starts again.
-    pub apps: Vec<Value>,
+    /// A definition without `instances` keeps its count, or starts again.
+    pub apps: Vec<Definition>,
     pub jobs: BTreeMap<AppId, ScheduledService>,
     /// The apps and scheduled services to remove.
     pub removed: Vec<AppId>,

@@ -7,9 +7,7 @@ use super::request::ProjectRequest;
 use super::{group_of, name_of, schedules};
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use bramble_compose::{
-    follow_replaced_node, keep_persistent_volumes, mounts_volume, was_rebuilt, writes_data_of,
-};
+use bramble_compose::Definition;
 use bramble_core::command::{ProjectRejection, Rejection};
 use bramble_core::model::{
     AppId, GroupId, OnConflict, PendingFiles, ProjectRecord, ProjectSpec, Revision, RevisionCause,
@@ -20,8 +18,7 @@ use bramble_master::propose::ProposeError;
 use bramble_protocol::native::CopiedFiles;
 use bramble_protocol::native::ProjectPlan;
 use bramble_protocol::operations as op;
-use bramble_protocol::rest::app::canonical;
-use serde_json::{Value, json};
+
 use std::collections::BTreeMap;
 
 pub(crate) async fn roll_back(
@@ -94,9 +91,9 @@ fn lost_image(
     contents: &Contents,
     latest: &Contents,
 ) -> Option<AppId> {
-    let is_lost = |(id, app): &(&AppId, &Value)| {
-        let name = qualified_name(app["container"]["docker"]["image"].as_str().unwrap_or_default());
-        let is_rebuilt = latest.apps.get(*id).is_some_and(|latest| was_rebuilt(app, latest));
+    let is_lost = |(id, app): &(&AppId, &Definition)| {
+        let name = qualified_name(app.image());
+        let is_rebuilt = latest.apps.get(*id).is_some_and(|latest| app.was_rebuilt_for(latest));
         let Some(loaded) = state.image_names.get(&name) else { return is_rebuilt };
         match state.digest_in(target, id, &name) {
             Some(digest) if target.images.contains_key(*id) => {
@@ -141,7 +138,7 @@ fn earlier_files(
                     RETAINED_BYTES_MAX >> 20
                 )));
             }
-            None if contents.apps.values().any(|app| mounts_volume(app, name)) => {
+            None if contents.apps.values().any(|app| app.mounts_volume(name)) => {
                 warnings.push(format!(
                     "{path} keeps its current files, because that revision has no record of them"
                 ));
@@ -167,8 +164,8 @@ fn migrated_app(
         latest.add(app);
         digests.extend(state.pinned_image(app).map(|image| (app.id.clone(), image)));
     }
-    let image = |app: &Value| app["container"]["docker"]["image"].clone();
-    let is_migrated = |(id, app): &(&AppId, &Value)| {
+
+    let is_migrated = |(id, app): &(&AppId, &Definition)| {
         contents.apps.iter().any(|(earlier_id, earlier)| {
             let is_renamed =
                 !contents.apps.contains_key(*id) && !latest.apps.contains_key(earlier_id);
@@ -177,8 +174,8 @@ fn migrated_app(
                 .get(earlier_id)
                 .is_some_and(|pinned| digests.get(*id) != Some(pinned));
             (earlier_id == *id || is_renamed)
-                && writes_data_of(app, earlier)
-                && (has_other_digest || image(app) != image(earlier))
+                && app.writes_data_of(earlier)
+                && (has_other_digest || app.image() != earlier.image())
         })
     };
     latest.apps.iter().find(is_migrated).map(|(id, _)| id.clone())
@@ -191,24 +188,18 @@ fn request(
     mut contents: Contents,
 ) -> ProjectRequest {
     for (id, app) in &mut contents.apps {
-        if let Some(count) = contents.instances.get(id).filter(|count| **count > 0) {
-            app["instances"] = (*count).into();
-        }
+        app.instances = contents.instances.get(id).copied().filter(|count| *count > 0);
         if let Some(deployed) = state.apps.get(id) {
-            let deployed = json!(canonical(&deployed.app));
-            keep_persistent_volumes(app, &deployed);
-            follow_replaced_node(app, &deployed, |name| state.agent_named(name).is_some());
+            let deployed = Definition::from(&*deployed.app);
+            app.keep_persistent_volumes(&deployed);
+            app.follow_replaced_node(&deployed, |name| state.agent_named(name).is_some());
         }
         // The service's host may have changed since, by a move or a restore.
         let earlier = contents.spec.services.get_mut(id).and_then(|service| service.pin.as_mut());
         if let Some((earlier, current)) =
             earlier.zip(record.spec.services.get(id).and_then(|service| service.pin.as_ref()))
         {
-            if let Some(node) =
-                app.pointer_mut("/constraints/0/2").filter(|node| **node == **earlier)
-            {
-                *node = current.clone().into();
-            }
+            app.move_pin(earlier, current);
             earlier.clone_from(current);
         }
     }

@@ -44,7 +44,7 @@ pub(super) fn changes(
         describe(id, action);
         changes.changed.extend((action != PlannedAction::Unchanged).then_some(planned));
     }
-    let is_app = |id: &AppId| request.apps.iter().any(|app| app["id"] == id.as_str());
+    let is_app = |id: &AppId| request.apps.iter().any(|app| app.id == id.as_str());
     let scheduled = call.api().store.read(|state| services(state, group));
     for id in scheduled.iter().filter(|id| !request.jobs.contains_key(*id)) {
         if is_app(id) || request.removed.contains(id) {
@@ -90,7 +90,7 @@ fn planned(
         ApiError::NotValid { details: errors.into_iter().map(locate).collect() }
     };
     let store = &call.api().store;
-    let (mut app, errors) = checked(&call.definition(service.definition.clone()), store.now());
+    let (mut app, errors) = checked(&call.definition(json!(service.definition)), store.now());
     if !errors.is_empty() {
         return Err(invalid(errors));
     }

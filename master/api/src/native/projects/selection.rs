@@ -44,7 +44,9 @@ pub(super) async fn open(
     force: bool,
 ) -> Result<Opened, ApiError> {
     let (cluster, ProjectSelector { name, services, .. }) = (cluster.clone(), selector.clone());
-    let Some(Checkout { source, directory, directory_name, .. }) = selector.checkout.clone() else {
+    let Some(Checkout { source, directory, directory_name, names_files, .. }) =
+        selector.checkout.clone()
+    else {
         let identity = Identity::named(name_of(selector)?, &cluster);
         let mut source = edit::stored(call, &group_of(&identity.group), None)?.source.ok_or_else(|| {
             ApiError::Project(format!(
@@ -71,8 +73,13 @@ pub(super) async fn open(
     let load = move || {
         let explicit = name.as_deref();
         let project = load_sent(&source, explicit, &directory_name, &services)?;
-        let naming =
-            Naming { explicit, directory: &directory, directory_name: &directory_name, force };
+        let naming = Naming {
+            explicit,
+            directory: &directory,
+            directory_name: &directory_name,
+            names_files,
+            force,
+        };
         let identity = Identity::of_files(&project, naming, &cluster)?;
         Ok(Opened { project: Arc::new(project), source, identity })
     };
