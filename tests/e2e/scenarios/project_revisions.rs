@@ -94,8 +94,8 @@ fn an_unchanged_project_takes_two_requests() {
     succeed(here(&node, "down"));
     assert_eq!(
         count() - third - (second - first),
-        2,
-        "one request changes the project, and one waits"
+        3,
+        "one request changes the project, one waits, and one withdraws this node's permission for bound paths"
     );
 }
 
