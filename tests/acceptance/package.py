@@ -116,6 +116,7 @@ def check_workload(host, client, firewall):
     workload.check_container_network(client, [host.address])
     workload.check_job(client)
     workload.check_stop(client)
+    workload.check_sent_files(client)
     until("a memory limit for all tasks", lambda: host.ssh("cat /sys/fs/cgroup/bramble/memory.max").strip(),
           str.isdigit)
     workload.check_doctor(client)

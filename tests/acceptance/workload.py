@@ -147,6 +147,28 @@ def check_stop(client: Client) -> None:
     step("a task behind an init process got its stop signal, and one without a handler stopped at once")
 
 
+def check_sent_files(client: Client) -> None:
+    """The second deployment sends a layer with the changes, which the node mounts over the first."""
+    with tempfile.TemporaryDirectory() as temporary:
+        project = pathlib.Path(temporary)
+        service = f"image: '{lan.IMAGE}', command: sleep 3600, volumes: ['./site:/site:ro']"
+        (project / "compose.yaml").write_text(f"services: {{web: {{{service}}}}}")
+        site = project / "site"
+        site.mkdir()
+        for name, content in {"large": "x" * 2**20, "old": "old", "page": "1"}.items():
+            (site / name).write_text(content)
+        deploy = ("deploy", project, "--project-name", "site", "--wait", "--timeout", "280")
+        client(*deploy)
+        (site / "old").unlink()
+        (site / "page").write_text("2")
+        second = client.attempt(*deploy)
+        assert second.returncode == 0 and "the changes of ./site" in second.stderr, second.stderr
+    seen = client.inside("site/web", "cd /site; echo *; head -c 1 large; cat page")
+    assert seen == "large page\nx2", seen
+    client("compose", "--project-name", "site", "down")
+    step("a project got the changes of its read-only directory")
+
+
 def write_note(client):
     assert client.inside("db", f"echo -n {NOTE} > /data/note && sync") is not None
     step("data is written to a volume")
@@ -191,6 +213,7 @@ def smoke_test(node, client):
     check_serving([node.address])
     check_container_network(client, [node.address])
     check_stop(client)
+    check_sent_files(client)
     node.ssh("bramble check-kernel")
     public_roots = int(node.ssh("grep -c 'BEGIN CERTIFICATE' /etc/ssl/certs/ca-certificates.crt")) - 1
     assert public_roots > 100, f"only {public_roots} public CA roots"

@@ -5,7 +5,7 @@ use crate::netns::consistency::assert_consistent;
 use bramble_tests::{bramble, e2e, previous_release};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Masters and agents of the cluster.
 const MASTERS: usize = 3;
@@ -138,22 +138,34 @@ fn snapshots(cluster: &Cluster, host: usize) -> BTreeSet<Vec<u8>> {
     complete.filter_map(|path| std::fs::read(path).ok()).collect()
 }
 
-/// Writes until the other masters have purged the entries that the stopped one needs, and starts it.
-fn catch_up_by_snapshot(cluster: &mut Cluster, stopped: usize) {
+/// Writes until the other masters have purged the entries that the stopped one needs, and starts it. The previous release
+/// does not log a purge, so a third snapshot leaves time for it.
+fn catch_up_by_snapshot(cluster: &mut Cluster, stopped: usize, logs_purges: bool) {
     let others: Vec<usize> = (0..MASTERS).filter(|host| *host != stopped).collect();
     let of_others = |cluster: &Cluster| -> Vec<_> {
         others.iter().map(|host| snapshots(cluster, *host)).collect()
     };
     let body = json!({"value": "x".repeat(60_000)}).to_string();
+    let purges = |cluster: &Cluster, host: usize| {
+        cluster.lab.node(host).log().matches("purged the Raft log").count()
+    };
+    let mut earlier_purges = BTreeMap::new();
     // The log is purged up to the older of two snapshots, but only once the request to the stopped master that
-    // is in flight has failed. A third snapshot leaves time for that.
+    // is in flight has failed.
     for new in [2, 1] {
+        earlier_purges.extend(others.iter().map(|host| (*host, purges(cluster, *host))));
         let before = of_others(cluster);
         while !of_others(cluster).iter().zip(&before).all(|(now, old)| (now - old).len() >= new) {
             for secret in 0..40 {
                 cluster.write(&others, "PUT", &format!("/v1/bramble/secrets/{secret}"), &body);
             }
         }
+    }
+    let leader = cluster.leader_among(&others);
+    if logs_purges {
+        cluster.wait_for("the purge", || {
+            (purges(cluster, leader) > earlier_purges[&leader]).then_some(())
+        });
     }
     cluster.lab.start([stopped]);
     cluster.wait_for("a snapshot of several chunks arrives", || {
@@ -176,11 +188,11 @@ fn masters_of_both_releases_catch_up_from_each_others_snapshots() {
         cluster.lab.node_mut(host).set_program(&bramble());
     };
     upgrade(&mut cluster, 2);
-    catch_up_by_snapshot(&mut cluster, 2);
+    catch_up_by_snapshot(&mut cluster, 2, false);
 
     upgrade(&mut cluster, 1);
     cluster.lab.start([1]);
     cluster.wait_healthy();
     cluster.lab.node_mut(0).stop(Signal::SIGTERM);
-    catch_up_by_snapshot(&mut cluster, 0);
+    catch_up_by_snapshot(&mut cluster, 0, true);
 }

@@ -318,6 +318,7 @@ impl LogStore {
             (watermark.purged, watermark.last) = (Some(upto), watermark.last.max(Some(upto)));
             watermark.checksum = watermark.checksum.wrapping_sub(removed);
         });
+        tracing::info!(index = upto.index, "purged the Raft log");
         Ok(())
     }
 
