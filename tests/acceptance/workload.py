@@ -155,7 +155,9 @@ def check_sent_files(client: Client) -> None:
         (project / "compose.yaml").write_text(f"services: {{web: {{{service}}}}}")
         site = project / "site"
         site.mkdir()
-        for name, content in {"large": "x" * 2**20, "old": "old", "page": "1"}.items():
+        # The cluster would not ask for files that it has from an earlier call.
+        files = {"large": "x" * 2**20 + secrets.token_hex(), "old": "old", "page": "1"}
+        for name, content in files.items():
             (site / name).write_text(content)
         deploy = ("deploy", project, "--project-name", "site", "--wait", "--timeout", "280")
         client(*deploy)

@@ -22,6 +22,8 @@ fn write(node: &Node, [file, secret, variable]: [&str; 3]) {
 fn break_with(node: &Node, inputs: [&str; 3]) {
     write(node, inputs);
     error_of(here(node, "up -d --wait"));
+    // CI retries a failed job.
+    drop(here(node, "up -d").output());
     eventually("the automatic rollback", || {
         let history: Value = serde_json::from_str(&succeed(here(node, "history --json"))).unwrap();
         (history.as_array()?.last()?["cause"] == "rollback").then_some(())
@@ -54,4 +56,17 @@ fn an_overdue_deployment_restores_files_secrets_and_definitions() {
     break_with(&node, ["good", "good", "bad-1"]);
     break_with(&node, ["bad", "good", "bad-2"]);
     works();
+}
+
+#[e2e(seconds = 30)]
+fn a_rollback_skips_a_revision_whose_file_was_broken() {
+    let node = started("n1");
+    write(&node, ["good 1", "good", "good"]);
+    succeed(here(&node, "up -d --wait --local-paths copy"));
+    write(&node, ["bad", "good", "good"]);
+    error_of(here(&node, "up -d --wait"));
+    write(&node, ["good 2", "good", "good"]);
+    succeed(here(&node, "up -d --wait"));
+    succeed(here(&node, "rollback --wait"));
+    assert_eq!(node.shell("shop/web", "cat /conf/a"), "good 1");
 }

@@ -12,6 +12,8 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 /// The state of a task at recovery.
+const READMISSION_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+
 enum RecoveredState {
     Live(TaskHandle),
     Ended(ExitRecord),
@@ -130,6 +132,7 @@ async fn adopt_live(
         // or if the container's network was removed.
         let ip = match addresses.get(&owner.task_id) {
             Some(ip) => *ip,
+            None if !is_admitted(driver, owner, created).await => None,
             None => driver.connect(owner, &container.handle, ports).await.map_or_else(
                 |failure| {
                     let message = failure.message;
@@ -147,6 +150,13 @@ async fn adopt_live(
         container = driver.with_address(container, ip, driver.host_address(owner).await);
     }
     if created { RecoveredTask::Created(container) } else { RecoveredTask::Running(container) }
+}
+
+/// An admission may need the leader, to which the agent connects only after the recovery. A container that has not
+/// started is cheaper to replace than to wait for.
+async fn is_admitted(driver: &ContainerDriver, owner: &Assignment, is_created: bool) -> bool {
+    let Some(at) = owner.spec.overlay else { return true };
+    !is_created && matches!(tokio::time::timeout(READMISSION_TIMEOUT, driver.gateway.admission(at)).await, Ok(Ok(_)))
 }
 
 fn log_network_error(task_id: &TaskId, error: &NetworkError, message: &'static str) {

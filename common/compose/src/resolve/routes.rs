@@ -2,6 +2,7 @@
 //! uses to route HTTP requests.
 
 mod backend;
+mod owners;
 
 use crate::cluster::Cluster;
 
@@ -17,7 +18,7 @@ use std::collections::BTreeSet;
 const PRIVATE_NETWORKS: [&str; 4] =
     ["127.0.0.0/8", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"];
 /// Maximum number of Traefik routers per container, each of which is compared with all the others.
-const ROUTERS_MAX: usize = 32;
+pub(super) const ROUTERS_MAX: usize = 32;
 
 struct Route {
     hosts: Vec<String>,
@@ -35,6 +36,8 @@ struct Context<'a> {
     /// The middlewares of the cluster.
     defined: &'a BTreeSet<String>,
     services: BTreeSet<String>,
+    /// The gateway of the previous release lets `/x/../admin` pass as a path of the route for `/`.
+    is_upgrading: bool,
 }
 
 /// Adds marathon-lb labels for the apps' hostnames and their access restrictions.
@@ -48,10 +51,12 @@ pub(crate) fn add_all(drafts: &mut [AppDraft], cluster: &Cluster) {
     );
     let services =
         drafts.iter().flat_map(AppDraft::names).map(|name| name.to_lowercase()).collect();
-    let context = Context { shared, defined, services };
-    for draft in drafts {
+    let context =
+        Context { shared, defined, services, is_upgrading: cluster.projects.is_upgrading };
+    let labels = owners::assign(drafts, cluster);
+    for (draft, labels) in drafts.iter_mut().zip(labels) {
         draft.image_port = image_port(draft, cluster);
-        draft.add_routes(&context);
+        draft.add_routes(labels, &context);
     }
 }
 
@@ -69,8 +74,8 @@ fn image_port(draft: &AppDraft, cluster: &Cluster) -> Option<u16> {
 }
 
 impl AppDraft {
-    fn add_routes(&mut self, context: &Context<'_>) {
-        let traefik = traefik::Labels::of(&self.labels).with(&context.shared);
+    fn add_routes(&mut self, labels: traefik::Labels, context: &Context<'_>) {
+        let traefik = labels.with(&context.shared);
         if let Some(label) = traefik.stream_router() {
             let name = &self.name;
             self.notes.add(format!("{name}: {label} is ignored: publish the port instead"));
@@ -88,7 +93,12 @@ impl AppDraft {
         let routes = if routers.is_empty() {
             Vec::from_iter(self.nginx_route())
         } else {
-            self.traefik_routes(&traefik, &routers, context)
+            // A router's paths are guarded by its own route only if that is published.
+            let may_separate = routers.len() > 1
+                && !self.is_host_network()
+                && !context.is_upgrading
+                && self.clone().traefik_routes(&traefik, &routers, context, true).1;
+            self.traefik_routes(&traefik, &routers, context, may_separate).0
         };
         let mut mapped = Vec::new();
         for route in routes {
@@ -96,10 +106,8 @@ impl AppDraft {
             let is_taken =
                 |(at, _): &(usize, Route)| self.port_mappings[*at].container_port == port;
             if self.is_host_network() && mapped.iter().any(is_taken) {
-                self.note_unpublished(
-                    &route.hosts,
-                    "on the host's network, a port has only one route",
-                );
+                let (name, hosts) = (&self.name, route.hosts.join(","));
+                self.notes.add(format!("{name}: {hosts} is not published: on the host's network, a port has only one route"));
                 continue;
             }
             // Each route gets its own mapping, because its restrictions would close a published port.
@@ -111,17 +119,21 @@ impl AppDraft {
         }
     }
 
+    /// With `separates`, routers on one host keep their own restrictions where their paths tell them apart. Also
+    /// returns whether every router has a route.
     fn traefik_routes(
         &mut self,
         labels: &traefik::Labels,
         routers: &[Router<'_>],
         context: &Context<'_>,
-    ) -> Vec<Route> {
+        separates: bool,
+    ) -> (Vec<Route>, bool) {
         let mut routes: Vec<Route> = Vec::new();
+        let mut is_complete = true;
         if routers.len() > ROUTERS_MAX {
             let name = &self.name;
             self.notes.add(format!("{name}: not routed: it has more than {ROUTERS_MAX} routers"));
-            return routes;
+            return (routes, false);
         }
         let published = routers.iter().filter(|router| router.exposure != Exposure::Unpublished);
         for router in published {
@@ -137,13 +149,14 @@ impl AppDraft {
             let backend = match self.backend(labels, router, &context.services) {
                 Ok(backend) => backend,
                 Err(reason) => {
-                    self.note_unpublished(hosts, &reason);
+                    self.note_unpublished(router, &reason);
+                    is_complete = false;
                     continue;
                 }
             };
             let is_repeated = |route: &&mut Route| (&route.hosts, &route.paths) == (hosts, paths);
-            if let Some(route) =
-                routes.iter_mut().find(is_repeated).filter(|_| router.is_supported())
+            if let Some(route) = routes.iter_mut().find(is_repeated)
+                && router.is_supported()
             {
                 if route.backend.port.zip(backend.port).is_some_and(|(port, own)| port != own) {
                     self.notes.add(format!(
@@ -159,7 +172,11 @@ impl AppDraft {
             }
             // A request that another router guards must not pass through this route instead.
             let is_separate = |name: &str| {
-                routers.iter().any(|other| other.name == name && !other.overlaps(router))
+                routers.iter().any(|other| {
+                    other.name == name
+                        && (!other.overlaps(router)
+                            || (separates && router.is_told_apart_from(other)))
+                })
             };
             let included = |name: &str| !is_separate(name);
             match labels.restrictions(router, &included, context.defined) {
@@ -182,10 +199,13 @@ impl AppDraft {
                         stripped_prefix: self.stripped_prefix(labels, router),
                     });
                 }
-                Err(reason) => self.note_unpublished(hosts, &reason),
+                Err(reason) => {
+                    self.note_unpublished(router, &reason);
+                    is_complete = false;
+                }
             }
         }
-        routes
+        (routes, is_complete)
     }
 
     /// Returns the nginx-proxy route. `NETWORK_ACCESS=internal` limits it to private networks.
@@ -231,8 +251,10 @@ impl AppDraft {
         self.env.get(name).map(String::as_str)
     }
 
-    fn note_unpublished(&mut self, hosts: &[String], reason: &str) {
-        self.notes.add(format!("{}: {} is not published: {reason}", self.name, hosts.join(",")));
+    fn note_unpublished(&mut self, router: &Router<'_>, reason: &str) {
+        let paths = router.paths.iter().chain(&router.exact_paths).map(String::as_str);
+        let requests = router.hosts.join(",") + &Vec::from_iter(paths).join(",");
+        self.notes.add(format!("{}: {requests} is not published: {reason}", self.name));
     }
 
     fn add_route(

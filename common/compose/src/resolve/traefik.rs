@@ -1,6 +1,10 @@
 //! Translates access control in Traefik labels. A route is published only if all of its
 //! restrictions can be enforced.
 
+mod router;
+
+pub(super) use router::Router;
+
 use crate::error::TranslateError;
 use crate::resolve::entry_points::{EntryPoints, Exposure};
 use bramble_core::model::Middleware;
@@ -11,9 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 const ROUTERS: &str = "traefik.http.routers.";
 const MIDDLEWARES: &str = "traefik.http.middlewares.";
 const SERVICES: &str = "traefik.http.services.";
-/// Matchers whose omission would let a route accept more requests than its rule does.
-const RESTRICTING_MATCHERS: [&str; 8] =
-    ["!", "ClientIP(", "Header", "Method(", "Path(", "PathRegexp(", "Query", "HostRegexp("];
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Restrictions {
@@ -21,36 +22,6 @@ pub(super) struct Restrictions {
     pub own: Middleware,
     /// The names of the cluster's middlewares.
     pub shared: BTreeSet<String>,
-}
-
-/// An HTTP router, with the arguments of its `Host` and `PathPrefix` matchers.
-pub(super) struct Router<'a> {
-    pub name: &'a str,
-    pub rule: &'a str,
-    pub hosts: Vec<String>,
-    pub paths: Vec<String>,
-    pub exposure: Exposure,
-}
-
-impl Router<'_> {
-    /// Returns whether a route can match exactly the requests that the rule does.
-    pub fn is_supported(&self) -> bool {
-        !RESTRICTING_MATCHERS.iter().any(|matcher| self.rule.contains(matcher))
-    }
-
-    /// Returns whether one request may match both routers.
-    pub fn overlaps(&self, other: &Router<'_>) -> bool {
-        let is_open = |router: &Router<'_>| {
-            router.hosts.is_empty()
-                || router.hosts.iter().any(|host| host.contains('*'))
-                || ["!Host", "!(", "! ", "HostRegexp("]
-                    .iter()
-                    .any(|matcher| router.rule.contains(matcher))
-        };
-        let is_shared =
-            |host: &String| other.hosts.iter().any(|own| own.eq_ignore_ascii_case(host));
-        is_open(self) || is_open(other) || self.hosts.iter().any(is_shared)
-    }
 }
 
 /// Traefik's labels, whose names are case-insensitive.
@@ -98,9 +69,9 @@ impl Labels {
     ) -> Result<Vec<Router<'_>>, TranslateError> {
         let router = |(label, rule)| {
             let name = router_name(label);
-            let hosts = arguments(rule, "Host(");
-            let names = self.router_setting(name, "entrypoints");
-            let names = names.filter(|_| !hosts.is_empty() && !self.is_disabled());
+            let router = Router::new(name, rule, self.router_setting(name, "priority"));
+            let is_candidate = !router.hosts.is_empty() && !self.is_disabled();
+            let names = if is_candidate { self.router_setting(name, "entrypoints") } else { None };
             let mut exposure = entry_points.exposure(name, names.unwrap_or_default())?;
             if self.requires_tls(name) {
                 exposure = exposure.min(Exposure::HttpsOnly);
@@ -109,9 +80,53 @@ impl Labels {
             if self.router_setting(name, "service") == Some("noop@internal") {
                 exposure = Exposure::Unpublished;
             }
-            Ok(Router { name, hosts, paths: arguments(rule, "PathPrefix("), rule, exposure })
+            Ok(Router { exposure, ..router })
         };
-        self.router_labels(".rule").map(router).collect()
+        let mut routers: Vec<Router<'_>> =
+            self.router_labels(".rule").map(router).collect::<Result<_, TranslateError>>()?;
+        let can_widen = |router: &Router<'_>| {
+            router.can_widen(&routers, |other| {
+                let setting = |router: &Router<'_>, key| self.router_setting(router.name, key);
+                setting(other, "middlewares").is_none()
+                    && setting(other, "service") == setting(router, "service")
+            })
+        };
+        let widened =
+            Vec::from_iter(routers.iter().take(super::routes::ROUTERS_MAX).map(can_widen));
+        for (router, _) in routers.iter_mut().zip(widened).filter(|(_, can_widen)| *can_widen) {
+            router.paths.append(&mut router.exact_paths);
+        }
+        Ok(routers)
+    }
+
+    /// Returns the routers that name a service which these labels do not define, each with that name.
+    pub fn foreign_services(&self) -> Vec<(String, String)> {
+        let named = self.router_labels(".service").map(|(label, service)| {
+            (
+                router_name(label).to_string(),
+                service.to_lowercase().trim_end_matches("@docker").to_string(),
+            )
+        });
+        named.filter(|(_, service)| !self.is_disabled() && !self.defines_service(service)).collect()
+    }
+
+    pub fn defines_service(&self, name: &str) -> bool {
+        let prefix = format!("{SERVICES}{name}.");
+        !self.is_disabled() && self.0.keys().any(|key| key.starts_with(&prefix))
+    }
+
+    /// Removes a router, and returns its labels with the middlewares that it may use.
+    pub fn take_router(&mut self, name: &str) -> Labels {
+        let prefix = format!("{ROUTERS}{name}.");
+        let mut taken =
+            BTreeMap::from_iter(self.0.extract_if(.., |key, _| key.starts_with(&prefix)));
+        taken.extend(self.0.clone().into_iter().filter(|(key, _)| key.starts_with(MIDDLEWARES)));
+        Labels(taken)
+    }
+
+    /// Adds another container's labels. Returns false if one of them has another value here.
+    pub fn adopt(&mut self, other: Labels) -> bool {
+        other.0.into_iter().all(|(key, value)| *self.0.entry(key).or_insert(value.clone()) == value)
     }
 
     /// Returns the settings of a router's middlewares, including those of chains.
@@ -228,7 +243,9 @@ impl Labels {
             for name in list(names) {
                 self.add(name, &mut restrictions, defined, false).map_err(|problem| {
                     let remedy = match problem {
-                        MiddlewareError::Undefined => ". Define it with `bramble middleware set`",
+                        MiddlewareError::Undefined => {
+                            ". Define it with `bramble middleware set`, and deploy again"
+                        }
                         _ => "",
                     };
                     format!("{label} uses '{name}', which {problem}{remedy}")
@@ -266,18 +283,6 @@ impl Labels {
 
 fn router_name(label: &str) -> &str {
     label.trim_start_matches(ROUTERS).split('.').next().unwrap_or_default()
-}
-
-/// Returns the arguments of a matcher in a Traefik rule, such as `a` and `b` in ``Host(`a`, `b`)``.
-fn arguments(rule: &str, function: &str) -> Vec<String> {
-    let calls = rule.split(function).skip(1);
-    let argument_lists = calls.filter_map(|call| call.split(')').next());
-    let quoted = argument_lists.flat_map(|list| list.split(','));
-    let mut texts: Vec<String> =
-        quoted.map(|text| text.trim_matches([' ', '`', '"', '\'']).to_string()).collect();
-    texts.retain(|text| !text.is_empty());
-    texts.dedup();
-    texts
 }
 
 fn is_true(value: &str) -> bool {

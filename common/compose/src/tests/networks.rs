@@ -217,7 +217,7 @@ fn each_traefik_router_becomes_a_route_or_a_note() {
         "services.admin.loadbalancer.server.port=90",
         guard,
     ]);
-    noted(&translated(&separate), &["c.com is not published", "negation"]);
+    noted(&translated(&separate), &["c.com/x is not published", "negation"]);
     let separate = separate.replace(" && !PathPrefix(`/x`)", "");
     let translation = translated(&separate);
     let routes = |translation: &Translation| {

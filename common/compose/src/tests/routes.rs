@@ -74,3 +74,67 @@ fn a_middleware_of_the_cluster_outranks_that_of_another_app() {
     let (app, _) = routed("expose: [80]", &["routers.a.middlewares=sso@file,other@file"]);
     assert!(app["labels"]["HAPROXY_0_VHOST"].is_null());
 }
+
+/// Returns the paths of an app's routes, each with its shared middlewares.
+fn guards(app: &Value) -> Vec<String> {
+    let label = |at: usize, name: &str| app["labels"][format!("HAPROXY_{at}_{name}")].as_str();
+    let routes = (0..9).filter(|at| label(*at, "VHOST").is_some());
+    routes
+        .map(|at| {
+            format!(
+                "{} {}",
+                label(at, "PATH").unwrap_or("/"),
+                label(at, "MIDDLEWARES").unwrap_or("-")
+            )
+        })
+        .collect()
+}
+
+#[test]
+fn routers_on_one_host_keep_their_own_middlewares_if_paths_tell_them_apart() {
+    for (rule, settings, expected) in [
+        (
+            "Host(`a.test`) && PathPrefix(`/x`)",
+            &["routers.b.middlewares=sso"][..],
+            &["/ -", "/x sso"][..],
+        ),
+        (
+            "Host(`a.test`) && (Path(`/x`) || PathPrefix(`/y`))",
+            &["routers.b.middlewares=sso"],
+            &["/ -", "/y /x sso"],
+        ),
+        ("Host(`a.test`) && PathPrefix(`/x`)", &["routers.a.middlewares=sso"], &["/ sso", "/x -"]),
+        ("Host(`a.test`) && Path(`/x`)", &["routers.a.middlewares=sso"], &["/ sso"]),
+        (
+            "Host(`a.test`) && PathPrefix(`/x`)",
+            &["routers.a.middlewares=sso", "routers.a.priority=99"],
+            &["/ sso", "/x sso"],
+        ),
+        ("Host(`a.test`) && PathPrefix(`/x`)", &["routers.b.middlewares=undefined"], &[]),
+        ("Host(`a.test`) && Method(`POST`)", &["routers.b.middlewares=sso"], &["/ sso"]),
+        (
+            "Host(`b.test`) && PathPrefix(`/x`) || Host(`a.test`)",
+            &["routers.b.middlewares=sso"],
+            &["/ sso", "/x sso"],
+        ),
+    ] {
+        let rule = format!("routers.b.rule={rule}");
+        let (app, _) = routed("expose: [80]", &[&[rule.as_str()], settings].concat());
+        assert_eq!(guards(&app), expected, "{rule} {settings:?}");
+    }
+}
+
+#[test]
+fn a_router_leads_to_the_container_that_defines_its_service() {
+    let front = "traefik.http.routers.a.rule: 'Host(`a.test`)', traefik.http.services.front.loadbalancer.server.port: 80";
+    let panel = "panel: {image: x, labels: {traefik.http.routers.b.rule: 'Host(`a.test`) && PathPrefix(`/x`)', \
+                 traefik.http.routers.b.service: front, traefik.http.routers.b.middlewares: sso}}";
+    let mut cluster = cluster();
+    cluster.projects.middlewares.insert("sso".into());
+    let text = format!("services: {{front: {{image: x, labels: {{{front}}}}}, {panel}}}");
+    let apps = planned(file(&text, "lab"), &cluster).unwrap().apps;
+    assert_eq!(Vec::from_iter(apps.iter().map(guards)), [&["/ -", "/x sso"][..], &[]]);
+    cluster.apps = typed(&apps[..1]);
+    let error = planned(file(&format!("services: {{{panel}}}"), "other"), &cluster).unwrap_err();
+    assert!(error.to_string().contains("belongs to /lab/front"), "{error}");
+}

@@ -5,6 +5,7 @@ use crate::model::{
     Agent, AgentId, App, DataItem, Goal, Ineligibility, LABEL_REPLICATION, Reservation, Resources,
     State, VolumeConflict, VolumeId, VolumeRecord, loop_file_bytes,
 };
+use crate::model::LocalPaths;
 use crate::replay;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -92,6 +93,7 @@ impl<'a> VolumeNeeds<'a> {
             blocked: busy(&bound)
                 .or_else(|| busy(&unbound))
                 .or_else(|| paused(state, app))
+                .or_else(|| copied(state, app))
                 .or_else(|| split(state, &bound))
                 .or_else(|| previous_writer(state, app)),
             // The scheduler itself enforces the node of a reservation.
@@ -161,6 +163,14 @@ fn busy(volumes: &[&VolumeRecord]) -> Option<VolumeConflict> {
 fn paused(state: &State, app: &App) -> Option<VolumeConflict> {
     let path = state.paused_apps.get(&app.id).and(app.written_paths().next())?;
     Some(VolumeConflict::Busy { volume: path.into(), operation: "backup" })
+}
+
+/// A version that awaits its replacement must not write to a path that its project has copied into a volume.
+fn copied(state: &State, app: &App) -> Option<VolumeConflict> {
+    let path = app.written_bound_paths().next()?;
+    let is_copied = state.project_of(&app.id)?.spec.local_paths == LocalPaths::Copy
+        && state.apps.get(&app.id)?.app.written_bound_paths().all(|own| own != path);
+    is_copied.then(|| VolumeConflict::Busy { volume: path.into(), operation: "conversion" })
 }
 
 /// Finds a task of a removed or stopped app that may still write to a volume to which `app` writes.

@@ -190,6 +190,31 @@ pub struct HttpRoutes<T> {
     wildcard: BTreeMap<String, Vec<RouteEntry<T>>>,
 }
 
+impl HttpRoute {
+    fn is_restricted(&self) -> bool {
+        self.user.is_some() || self.forward_auth.is_some() || !self.clients.is_empty()
+    }
+}
+
+/// Decodes a path, and resolves its dot segments and repeated slashes. Returns `None` if it can have none.
+fn canonical_path(path: &str) -> Option<String> {
+    if !path.contains(['%', '\\', ';']) && !path.contains("//") && !path.contains("/.") {
+        return None;
+    }
+    let decoded = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
+    let mut segments = Vec::new();
+    // Java servers drop a segment's parameters.
+    for segment in decoded.split(['/', '\\']).map(|it| it.split(';').next().unwrap_or(it)) {
+        match segment {
+            "" | "." => {}
+            ".." => drop(segments.pop()),
+            name => segments.push(name),
+        }
+    }
+    let is_directory = !segments.is_empty() && decoded.ends_with(['/', '.']);
+    Some(format!("/{}{}", segments.join("/"), if is_directory { "/" } else { "" }))
+}
+
 impl<T> Default for HttpRoutes<T> {
     fn default() -> Self {
         Self { exact: BTreeMap::new(), wildcard: BTreeMap::new() }
@@ -233,8 +258,16 @@ impl<T: Clone> HttpRoutes<T> {
     }
 
     /// Finds the route for a request. An exact host wins over a wildcard, then the highest weight,
-    /// then the longest path prefix.
+    /// then the longest path prefix. A path has none if a server may read it as that of another, restricted route.
     pub fn find(&self, host: &str, path: &str) -> Option<&RouteEntry<T>> {
+        let found = self.find_literally(host, path)?;
+        let meant = canonical_path(path).and_then(|path| self.find_literally(host, &path));
+        let evades =
+            meant.is_some_and(|meant| meant.route.is_restricted() && meant.route != found.route);
+        (!evades).then_some(found)
+    }
+
+    fn find_literally(&self, host: &str, path: &str) -> Option<&RouteEntry<T>> {
         let exact = self.exact.get(host).and_then(|routes| Self::best_match(routes, path));
         exact.or_else(|| Self::best_match(self.wildcard_routes(host)?, path))
     }
@@ -298,6 +331,33 @@ mod tests {
         // A malformed label yields an empty hash, so every login is rejected.
         let secret = route(&[("VHOST", "a"), ("AUTH", "joe")]).expect("a route");
         assert_eq!(secret.user.expect("a user").password, "");
+    }
+
+    #[test]
+    fn another_spelling_of_a_restricted_path_has_no_route() {
+        let mut routes = HttpRoutes::default();
+        for (app, labels) in
+            [("/site", &[][..]), ("/admin", &[("PATH", "/admin"), ("AUTH", "joe")])]
+        {
+            let route = route(&[&[("VHOST", "a.com")], labels].concat()).expect("a route").into();
+            routes.add(&RouteEntry { route, app: AppId::new(app), target: () });
+        }
+        let app = |path| routes.find("a.com", path).map(|entry| entry.app.as_str());
+        for path in [
+            "/%61dmin",
+            "//admin",
+            "/x/../admin/y",
+            "/./admin",
+            "/x/%2e%2e/admin",
+            "/x/..;/admin",
+            "/\\admin",
+        ] {
+            assert_eq!(app(path), None, "{path}");
+        }
+        assert_eq!(
+            ["/a%20b", "/.well-known", "/admin/../x"].map(app),
+            ["/site", "/site", "/admin"].map(Some)
+        );
     }
 
     #[test]

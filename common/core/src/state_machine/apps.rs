@@ -96,13 +96,13 @@ pub(super) fn deploy_change(
     draft.restarts.extend(image_waits::resumed(&waits).map(|(id, _)| id.clone()));
     let mut deployment = deployment(state, id, &draft, request.rollback_of.clone())?;
     // A rollback never gets a rollout; otherwise two versions could replace each other forever.
-    if request.rollback_of.is_none() {
+    if request.rollback_of.is_none() && !request.project.is_some_and(|it| projects::moves_data(state, it)) {
         deployment.rollouts =
             rollouts::of(state, &deployment, request.project.map(|(_, commit)| commit));
         rollouts::enter_step(&mut deployment, state.now);
     }
     // Nothing below this point can fail.
-    projects::record_failures(state, &draft);
+    projects::record_failures(state, &draft, request.project.map(|(_, commit)| commit));
     let is_untrusted = |id: &&AppId| {
         state.follows(replay::TRUSTED_VERSIONS)
             && state.rollout(id).is_some_and(|rollout| !rollout.is_trusted())

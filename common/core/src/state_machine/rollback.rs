@@ -8,7 +8,8 @@ use crate::deploy;
 use crate::event::Event;
 use crate::model::{
     App, AppId, AuditEntry, AuditRecord, Deployment, DeploymentFailure, DeploymentId,
-    DeploymentOutcome, GroupId, GroupRecord, RollbackOf, RollbackReason, RollbackRecord,
+    DeploymentOutcome, GroupId, GroupRecord, ProjectOperation,
+    RollbackOf, RollbackReason, RollbackRecord,
     RolloutKind, State, Time,
 };
 use crate::replay;
@@ -34,6 +35,7 @@ pub(super) fn roll_back(
         _ => {}
     }
     let (apps, groups) = undo(state, deployment);
+    let undone = deployment.version;
     let rollback_of = RollbackOf { id: id.clone(), reason: reason.clone() };
     let unlocks = Unlocks { replaces: Some(id), unchanged: false };
     let changes_groups = !groups.is_empty();
@@ -54,7 +56,11 @@ pub(super) fn roll_back(
         rollback_of: Some(rollback_of),
     };
     let (version, mut events) = apps::deploy_change(state, &request)?;
-    if let Some(operation) = state.project_operations.get_mut(id).filter(|it| it.desired.is_up()) {
+    // A repeated `up` is a later operation that waits for the same deployment.
+    let waits = |it: &&mut ProjectOperation| {
+        it.desired.is_up() && it.version >= undone && apps.iter().any(|app| it.services.contains(app.app_id()))
+    };
+    for operation in state.project_operations.values_mut().filter(waits) {
         operation.outcome =
             Some(DeploymentOutcome::Failed(DeploymentFailure::RolledBack(reason.clone())));
     }

@@ -35,7 +35,8 @@ impl Confinement<'_> {
         {
             let word = grant.to_string();
             if !grants.contains(&word) {
-                reasons.push(format!("{field} of {path} needs the grant {grant}"));
+                let id = AppId::new(path.to_string());
+                reasons.push(format!("{field} of {} needs the grant {grant}", id.owner()));
                 grants.push(word);
             }
         }

@@ -107,3 +107,22 @@ fn a_volume_without_a_size_grows() {
         (node.volume("shop_data")["replicas"][0]["current"] == true).then_some(())
     });
 }
+
+#[e2e(full, slots = 2, seconds = 60)]
+fn a_service_that_waits_for_its_dependency_does_not_return_to_its_copied_path() {
+    require_btrfs();
+    let cluster = Cluster::form(1, 1);
+    let node = cluster.lab.node(0);
+    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    let text = "services:
+  db: {image: app, stop_signal: KILL, volumes: ['./db:/d'], command: sh -c 'sleep 4; touch /tmp/up; sleep 1000',
+       healthcheck: {test: test -e /tmp/up, interval: 1s, retries: 60}}
+  web: {image: app, stop_signal: KILL, volumes: ['./web:/d'], command: sh -c 'echo start >> /d/log; sleep 1000',
+        depends_on: {db: {condition: service_healthy}}}";
+    let directory = project(node, &[("compose.yaml", text)]);
+    let file = directory.join("compose.yaml");
+    node.succeeds(&["compose", "-f", file.to_str().unwrap(), "up", "-d", "--wait"]);
+    node.succeeds(&["compose", "-f", file.to_str().unwrap(), "protect"]);
+    cluster.wait_for("the second start", || (node.shell("shop/web", "cat /d/log").lines().count() > 1).then_some(()));
+    assert_eq!(std::fs::read_to_string(directory.join("web/log")).unwrap(), "start\n");
+}

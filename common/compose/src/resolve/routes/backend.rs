@@ -41,6 +41,12 @@ impl AppDraft {
                 "The server gets the client's Host header.",
             );
         }
+        if labels.load_balancer(router, "serverstransport").is_some() {
+            self.notes.ignore(
+                format!("serverstransport of the router {}", router.name),
+                "For another host with a self-signed certificate, set the label BRAMBLE_BACKEND_FINGERPRINTS.",
+            );
+        }
         let Some(text) = labels.load_balancer(router, "server.url") else {
             let scheme = labels.load_balancer(router, "server.scheme");
             return Ok(Backend {

@@ -32,7 +32,8 @@ pub(crate) async fn roll_back(
     let record = record.ok_or_else(|| {
         ProposeError::from(Rejection::from(ProjectRejection::Unknown(op.project.clone())))
     })?;
-    let target = op.revision.map_or(record.rollback_target(), |number| record.revision(number));
+    let working = record.rollback_target().filter(|revision| !revision.has_failed);
+    let target = op.revision.map_or(working, |number| record.revision(number));
     let Some((target, contents)) = target.zip(Contents::load(call, group, target)?) else {
         let of_app = Operation::RollBackApp { app: "APP".into(), version: None, force: false };
         let remedy = Remedy::run(
@@ -40,7 +41,8 @@ pub(crate) async fn roll_back(
             Operation::ProjectHistory { project: name_of(group).into() },
         )
         .and_run("for a version from before the first one", of_app);
-        return Err(ApiError::Project("there is no such revision to roll back to".into())
+        let problem = op.revision.map_or("no earlier revision has worked", |_| "there is no such revision to roll back to");
+        return Err(ApiError::Project(problem.into())
             .with_remedy(remedy));
     };
     if contents.spec.local_paths != record.spec.local_paths {

@@ -228,7 +228,8 @@ impl Files<'_> {
             .map_err(ApiError::Volume)
     }
 
-    /// Fails if a file below a read-only bound path differs from the client's.
+    /// Fails if a file below a read-only bound path differs from the client's. Below a writable one, the app may have
+    /// changed it.
     async fn compare_bound(
         &self,
         plan: &Plan,
@@ -240,9 +241,8 @@ impl Files<'_> {
             return Ok(());
         };
         let node = &binding.node;
-        for (path, absolute) in
-            binding.paths.iter().filter(|(_, it)| plan.resources.binds.get(*it) == Some(&false))
-        {
+        for (path, absolute) in &binding.paths {
+            let Some(&is_writable) = plan.resources.binds.get(absolute) else { continue };
             let Some(kind) = checkout.source.local.paths.as_ref().and_then(|paths| paths.get(path))
             else {
                 continue;
@@ -272,7 +272,13 @@ impl Files<'_> {
                 .iter()
                 .filter(|(name, file)| file.as_ref().map(|it| &it.content) != current.get(*name));
             let differing = Vec::from_iter(differing.map(|(name, _)| name));
-            if !differing.is_empty() {
+            if is_writable && !differing.is_empty() {
+                sent.warnings.push(format!(
+                    "these files are not deployed, because their path is bound on {node}, where they differ: {}. Update them in \
+                     {absolute} there, or change the project to --local-paths copy",
+                    shown(path, *kind == PathKind::File, &differing)
+                ));
+            } else if !differing.is_empty() {
                 return Err(ApiError::Project(format!(
                     "these files differ from those that are bound on {node}: {}. Nothing was changed. Update them in \
                      {absolute} there, or change the project to --local-paths copy",

@@ -172,7 +172,7 @@ impl Up<'_> {
                 && self.options.local_paths == LocalPaths::Copy
                 && call.api().store.read(has_resumed)
             {
-                return Err(refused(Refusal::BindsInUse));
+                return Err(super::pause_has_ended());
             }
             result = Deployment { dry_run: false, ..deployment }.run().await?;
             notes.extend(

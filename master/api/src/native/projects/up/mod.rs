@@ -116,7 +116,10 @@ impl<'a> Up<'a> {
         let local_paths = opened
             .identity
             .local_paths(&cluster, wanted.local_paths.or(in_file), default)
-            .map_err(refused)?;
+            .map_err(|refusal| match refusal {
+                Refusal::BindsInUse if wanted.protect => pause_has_ended(),
+                other => refused(other),
+            })?;
         let revision =
             call.api().store.read(|state| state.projects.get(&group)?.revisions.last().cloned());
         let mut previous =
@@ -270,6 +273,10 @@ impl<'a> Up<'a> {
             ..Needs::default()
         }
     }
+}
+
+fn pause_has_ended() -> ApiError {
+    ApiError::Project("the services started again during the copy. Nothing was changed. Repeat the command".into())
 }
 
 fn refused(refusal: Refusal) -> ApiError {
