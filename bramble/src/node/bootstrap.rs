@@ -211,9 +211,11 @@ pub async fn superseded(master: &Master, finder: &PeerFinder, local_id: &NodeId)
 }
 
 /// Re-executes the process with the same arguments, which closes all open files.
-pub fn reexec() -> anyhow::Error {
+pub fn reexec(recovers: bool) -> anyhow::Error {
     let arguments = super::used_secrets::ARGUMENTS.iter().skip(1);
-    let error = Command::new("/proc/self/exe").args(arguments).exec();
+    let mut command = Command::new("/proc/self/exe");
+    command.args(arguments).env_remove(super::offline::RECOVER_VARIABLE);
+    let error = command.envs(recovers.then_some((super::offline::RECOVER_VARIABLE, "1"))).exec();
     anyhow::Error::new(error).context("failed to restart the node")
 }
 

@@ -115,6 +115,11 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     // Bind the ports first, so that a conflict is detected before anything is written.
     let agents = Arc::new(SetOnce::new());
     let mut api = api_config(&config, agents.clone())?;
+    if let Err(error) = offline::recover_if_requested(&config.data_dir).await {
+        tracing::error!(error = format!("{error:#}"), "failed to recover the cluster");
+        api.recovery.failure = Some(format!("{error:#}"));
+    }
+    let recovery = api.recovery.requested.clone();
     let listeners = api::bind(&api).await?;
     let (http, docker_server) = (listeners.http(), listeners.docker_server());
     let port = Port::bind(config.quic)?;
@@ -291,6 +296,10 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
             should_reexec = true;
             Ok(())
         }
+        () = recovery.cancelled() => {
+            should_reexec = true;
+            Ok(())
+        }
         () = port_moved => {
             should_reexec = true;
             Ok(())
@@ -316,7 +325,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         run_marker::mark_stopped(&config.data_dir);
     }
     if should_reexec {
-        return Err(bootstrap::reexec());
+        return Err(bootstrap::reexec(recovery.is_cancelled()));
     }
     result.map(|()| 0)
 }
@@ -438,6 +447,7 @@ fn api_config(config: &NodeConfig, agents: Arc<SetOnce<AgentHandle>>) -> Result<
         allow_origins: config.allow_origins.clone(),
         artifacts: artifacts(config)?,
         settings: config.settings.clone(),
+        recovery: <_>::default(),
         bind_paths: local_state::bind_sink(agents.clone()),
         measured: local_state::usage_source(agents, config.data_dir.clone(), config.sysfs.clone()),
     })

@@ -25,7 +25,9 @@ use std::time::{Duration, Instant};
 
 const LOCK_FILE: &str = "lock";
 /// Maximum time that masters with a quorum need to elect a leader, even under load.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(15);
+const ELECTION_TIMEOUT: Duration = bramble_master_api::LEADERLESS_MIN;
+/// Asks the next process to recover. A file could outlast a power cut, after which the other masters may be back.
+pub(super) const RECOVER_VARIABLE: &str = "_BRAMBLE_RECOVER";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// `bramble restore`: restores a backup with this node as the only master.
@@ -180,6 +182,20 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
         start_hint(was_running, data_dir)
     ))?;
     Ok(0)
+}
+
+/// Performs the recovery that an administrator has requested before this restart. The caller has locked the data.
+pub(super) async fn recover_if_requested(data_dir: &Path) -> Result<()> {
+    if std::env::var_os(RECOVER_VARIABLE).is_none() {
+        return Ok(());
+    }
+    let identity = Identity::load(&identity_dir(data_dir))?.context("this node has no identity")?;
+    let log = ConsensusConfig::of_node(data_dir, identity.key.node_id());
+    let recovered = consensus::recover(&log, WallClock::default().now())
+        .await
+        .context("nothing was recovered")?;
+    tracing::warn!(index = recovered.last_index, "this node is now the only master");
+    Ok(())
 }
 
 /// Locks a master's data directory and returns whether the master was running. A running master

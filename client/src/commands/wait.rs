@@ -103,6 +103,7 @@ pub(crate) async fn wait_for_deployment(
         version: version.into(),
         apps: apps.iter().map(ToString::to_string).collect(),
         until,
+        all_apps: false,
         wait_ms: if timeout_s == 0 { 0 } else { PROGRESS_INTERVAL_MS },
     };
     let (started, mut unschedulable_since) = (Instant::now(), None);

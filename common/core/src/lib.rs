@@ -21,7 +21,7 @@ pub mod disconnected;
 pub mod docker;
 pub mod error_chain;
 pub mod event;
-mod fingerprint;
+pub mod fingerprint;
 pub mod health;
 pub mod jobs;
 pub mod kv;

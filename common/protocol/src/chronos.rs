@@ -103,6 +103,23 @@ fn mask_variables(submitted: &mut Map<String, Value>) {
     }
 }
 
+/// Returns a value that changes with a job's definition, but not with its runs.
+pub fn basis(record: &JobRecord) -> String {
+    let job = serde_json::to_string(&record.job).unwrap_or_default();
+    format!("{:x}", bramble_core::fingerprint::fingerprint(&job))
+}
+
+/// Returns a job's definition without its counters.
+pub fn editable(record: &JobRecord) -> serde_json::Value {
+    const COUNTERS: [&str; 5] =
+        ["successCount", "errorCount", "lastSuccess", "lastError", "errorsSinceLastSuccess"];
+    let mut job = serde_json::json!(JobView::of(record));
+    if let Some(fields) = job.as_object_mut() {
+        fields.retain(|name, _| !COUNTERS.contains(&name.as_str()));
+    }
+    job
+}
+
 impl JobView {
     /// Converts a job to its Chronos representation.
     pub fn of(record: &JobRecord) -> Self {

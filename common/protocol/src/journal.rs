@@ -160,6 +160,14 @@ pub enum Activity {
     Restarted,
     RolledBack,
     Deleted,
+    /// A change that a user has requested. The record's path is that of an affected app or group.
+    Changed {
+        verb: Verb,
+        object: Object,
+        name: String,
+    },
+    /// The record has the app, and the node that has gone offline.
+    TaskUnreachable,
     /// Any other change, or a sensitive read. There is no status if the client did not wait for it.
     Request {
         line: String,
@@ -173,7 +181,55 @@ pub enum Activity {
     },
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Verb {
+    Created,
+    Changed,
+    Deleted,
+    Started,
+    Stopped,
+    Restarted,
+    Moved,
+    RolledBack,
+    Replaced,
+    Restored,
+    GivenUp,
+    Protected,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Object {
+    Node,
+    /// An app, a project or a job.
+    Workload,
+    Volume,
+    /// A volume or a host path, as an item of backups.
+    Data,
+    Secret,
+    Network,
+    Image,
+    Registry,
+    User,
+    Token,
+    Setting,
+    Grant,
+    Backup,
+}
+
 impl Activity {
+    /// Returns whether the record's node is the one that has changed, and not the one that a client contacted.
+    pub fn is_about_node(&self) -> bool {
+        matches!(
+            self,
+            Self::NodeRemoved
+                | Self::DrainStarted
+                | Self::DrainEnded
+                | Self::VolumeFailedOver { .. }
+                | Self::Changed { object: Object::Node, .. }
+        )
+    }
     pub fn severity(&self) -> Severity {
         match self {
             Self::NodeStarted(NodeStart {
@@ -192,6 +248,7 @@ impl Activity {
             Self::AlertRaised { .. }
             | Self::DateChanged { .. }
             | Self::TaskUnhealthy
+            | Self::TaskUnreachable
             | Self::RunEnded { outcome: Outcome::Unknown, .. } => Severity::Warning,
             _ if self.is_refusal() => Severity::Warning,
             _ => Severity::Info,

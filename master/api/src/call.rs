@@ -40,6 +40,7 @@ pub(crate) struct Shared {
     /// Measures the resource usage of this host and its tasks.
     pub(crate) usage_source: UsageSource,
     pub(crate) bind_paths: super::BindSink,
+    pub(crate) recovery: super::Recovery,
     pub(crate) web_ui: WebUi,
     /// The node's name.
     pub(crate) hostname: String,

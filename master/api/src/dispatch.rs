@@ -56,6 +56,7 @@ pub(crate) fn router(
         settings: config.settings.clone(),
         usage_source: config.measured.clone(),
         bind_paths: config.bind_paths.clone(),
+        recovery: config.recovery.clone(),
         web_ui: <_>::default(),
         hostname: config.hostname.clone(),
         port: http.port(),

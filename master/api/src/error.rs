@@ -218,6 +218,10 @@ pub(crate) enum ApiError {
     Forbidden(&'static str),
     #[error("{0} require all masters to be upgraded and the update-grace period to expire")]
     UpgradeFirst(&'static str),
+    #[error(
+        "it has changed since you read it. Read it again, or overwrite that change with force=true"
+    )]
+    ChangedMeanwhile,
     #[error("the cluster already has an administrator. Log in instead")]
     HasUsers,
     #[error("{user} already has a token named {name}, which may be in use")]
@@ -277,6 +281,7 @@ impl ApiError {
     pub(crate) fn status(&self) -> StatusCode {
         use ApiError as E;
         match self {
+            E::ChangedMeanwhile => StatusCode::PRECONDITION_FAILED,
             E::MalformedJson { .. }
             | E::MalformedProtobuf(_)
             | E::NoJson { .. }

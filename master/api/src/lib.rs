@@ -111,7 +111,18 @@ pub struct ApiConfig {
     /// Measures the resource usage of this host and its tasks, for `/metrics`.
     pub measured: UsageSource,
     pub bind_paths: BindSink,
+    pub recovery: Recovery,
 }
+
+/// A recovery from a lost quorum, which the node performs while its master is stopped.
+#[derive(Clone, Default)]
+pub struct Recovery {
+    pub requested: CancellationToken,
+    /// Why the recovery at this start has failed.
+    pub failure: Option<String>,
+}
+
+pub use web_ui::recovery::LEADERLESS_MIN;
 
 /// Lets a group's apps mount paths of this node. The error is a message for the user.
 pub type BindSink = Arc<

@@ -4,7 +4,7 @@ import { confirm, one } from './dom.js';
 // The API is served below the UI's path because the cookie is limited to it: apps on other ports must not receive it.
 export const API = '/ui/api';
 
-/** @typedef {{ message: string, fields: { path: string, message: string }[] }} Failure */
+/** @typedef {{ message: string, fields: { path: string, message: string }[], steps?: object[] }} Failure */
 /** @typedef {{ value?: any, failure?: Failure }} Result Both are absent if the user has cancelled. */
 
 /**
@@ -18,20 +18,26 @@ export const socketUrl = (path) => location.origin.replace('http', 'ws') + path;
 
 /** @param {Response | null} response @returns {Promise<Failure>} */
 export async function failureOf(response) {
-  const { offline, expired } = one('#notice').dataset;
+  const { offline, expired, invalidName } = one('#notice').dataset;
   if (!response || response.status === 401) return { message: response ? expired : offline, fields: [] };
   const body = await response.json().catch(() => ({}));
   /** @type {any[]} */
   const details = Array.isArray(body.details) ? body.details : [];
-  const fields = details.map(({ path, errors = [] }) => ({ path, message: errors.join('; ') }));
+  // Marathon's clients depend on its codes and patterns, which mean nothing to a user.
+  const describe = (/** @type {string[]} */ errors) =>
+    (errors.length > 1 ? errors.filter((error) => !error.startsWith('error.')) : errors)
+      .map((error) => (error.startsWith('must fully match regular expression') ? invalidName : error))
+      .join('; ');
+  const fields = details.map(({ path, errors = [] }) => ({ path, message: describe(errors) }));
   const message = [body.message ?? response.statusText, typeof body.details === 'string' && body.details]
     .filter(Boolean)
     .join(': ');
-  return { message: fields.map((field) => `${field.path}: ${field.message}`).join('\n') || message, fields };
+  const lines = fields.map((field) => `${field.path.replace(/^\//, '')}: ${field.message}`);
+  return { message: lines.join('\n') || message, fields, steps: body.steps };
 }
 
 /**
- * Sends a request. If a deployment or a failed test blocks it, the user may override that.
+ * Sends a request. If a deployment, a failed test or a concurrent change blocks it, the user may override that.
  * @param {string} method @param {string} path @param {string} [body] @param {string} [type]
  * @returns {Promise<Result>}
  */
@@ -43,10 +49,11 @@ export async function send(method, path, body, type = 'application/json') {
     ?.clone()
     .json()
     .catch(() => null);
-  const { locked, override, testFailed, saveAnyway } = one('#confirm').dataset;
-  const question = refusal?.failedTest
-    ? { title: testFailed, text: refusal.failedTest, label: saveAnyway }
-    : response?.status === 409 && refusal?.deployments && { title: override, text: locked, label: override };
+  const { locked, override, testFailed, saveAnyway, changed, overwrite } = one('#confirm').dataset;
+  const question =
+    (refusal?.failedTest && { title: testFailed, text: refusal.failedTest, label: saveAnyway }) ||
+    (response?.status === 412 && { title: overwrite, text: changed, label: overwrite }) ||
+    (response?.status === 409 && refusal?.deployments && { title: override, text: locked, label: override });
   if (!question || /force=|dryRun=/.test(path)) return { failure: await failureOf(response) };
   if (!(await confirm({ ...question, isDestructive: true }))) return {};
   return send(method, `${path}${path.includes('?') ? '&' : '?'}force=true`, body, type);

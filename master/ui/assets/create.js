@@ -1,5 +1,6 @@
 // The app editor: keeps the form and the JSON in sync, validates the definition and submits it.
 import { encode, send } from './api.js';
+import { act, offerRemedy } from './outcome.js';
 import * as paths from './paths.js';
 import {
   completeContainer,
@@ -219,6 +220,7 @@ function showFailure(failure) {
   const rest = unplaced?.map(({ path, message }) => (path === '/' ? message : `${path}: ${message}`)).join('\n');
   one('#summary').hidden = !failure;
   one('#summary span').textContent = failure?.fields.length ? rest || texts.fix : failure?.message;
+  void offerRemedy(one('#summary span'), failure);
 }
 
 /**
@@ -332,7 +334,7 @@ async function submit() {
   let failure = check(true);
   if (!failure && (!edited || (await review()))) {
     const [method, path] = target();
-    const result = await send(method, path, json.value);
+    const result = await act(document.title, method, path, json.value);
     failure = result.failure;
     if (result.value) {
       isDirty = false;

@@ -113,19 +113,22 @@ const NOTICE_MS = 3000;
 let noticeTimer = 0;
 
 /**
- * Shows a message in a corner. An error stays until it is clicked.
- * @param {string} text @param {boolean} [isError]
+ * Shows a message in a corner. Only a success goes away by itself.
+ * @param {string} text @param {'ok' | 'busy' | 'bad'} [tone] @param {() => void} [onDismiss]
  */
-export function notify(text, isError = true) {
+export function notify(text, tone = 'bad', onDismiss) {
   const notice = one('#notice');
   Object.assign(notice, {
     textContent: text,
     hidden: !text,
-    className: `card pad tone ${isError ? 'bad' : 'ok'}`,
-    onclick: () => notify(''),
+    className: `card pad tone ${tone}`,
+    onclick: () => {
+      onDismiss?.();
+      notice.hidden = true;
+    },
   });
   clearTimeout(noticeTimer);
-  if (!isError) noticeTimer = setTimeout(() => notify(''), NOTICE_MS);
+  if (tone === 'ok') noticeTimer = setTimeout(() => notify(''), NOTICE_MS);
 }
 
 let errorCount = 0;

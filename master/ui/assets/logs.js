@@ -26,6 +26,7 @@ let [currentUrl, timer, typingTimer, nextRender] = ['', 0, 0, 0];
 function filters() {
   const query = new URLSearchParams();
   if (one('#log-filter').value) query.set('grep', one('#log-filter').value);
+  if (one('#log-stream').value) query.set('stderr', String(one('#log-stream').value === 'stderr'));
   for (const name of ['since', 'until']) {
     const time = new Date(one(`#log-${name}`).value);
     if (time.getTime() > 0) query.set(name, time.toISOString());
@@ -142,8 +143,8 @@ export function followLogs() {
   };
   // A range that has an end is complete when the server closes the connection.
   socket.onclose = ({ wasClean }) => (wasClean && one('#log-until')?.value) || setTimeout(reconnect, RETRY_MS);
-  for (const selector of ['#log-stream', '#follow']) one(selector).oninput = render;
-  for (const selector of ['#log-filter', '#log-since', '#log-until'])
+  one('#follow').oninput = render;
+  for (const selector of ['#log-filter', '#log-stream', '#log-since', '#log-until'])
     one(selector).oninput = () => {
       render();
       clearTimeout(typingTimer);

@@ -1,5 +1,6 @@
 // The editor of a Compose project: loads its source, shows the plan of an edit, and deploys it.
 import { encode, send } from './api.js';
+import { act, offerRemedy } from './outcome.js';
 import * as paths from './paths.js';
 import { all, ask, clearErrors, confirm, element, one, showError } from './dom.js';
 
@@ -110,7 +111,7 @@ function showFailure(failure) {
   const input = path === '/name' ? one('[name=project]') : new Map(fieldsOf('files')).get(file);
   one('#summary').hidden = !failure;
   one('#summary span').textContent = input ? texts.fix : message;
-  if (!input) return;
+  if (!input) return void offerRemedy(one('#summary span'), failure);
   showError(input, line && !message.includes(`line ${line}:`) ? `line ${line}: ${message}` : message);
   input.focus();
   if (line) selectLine(input, Number(line));
@@ -175,7 +176,7 @@ async function submit() {
   const body = JSON.stringify({ basis, files: valuesOf('files'), variables: valuesOf('variables') });
   const planned = await send('PUT', `${path}?dryRun=true`, body);
   if (!planned.value || !(await review(planned.value))) return showFailure(planned.failure);
-  const { value, failure } = await send('PUT', path, body);
+  const { value, failure } = await act(document.title, 'PUT', path, body);
   if (!value) return showFailure(failure);
   isDirty = false;
   return location.assign(`/ui/apps/${encode(value.changes[0].id.split('/')[1])}`);

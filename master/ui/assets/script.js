@@ -1,9 +1,11 @@
 // The entry point of every page.
 import { handleActions } from './actions.js';
+import { openNamedControl } from './controls.js';
 import { formatTimes, one } from './dom.js';
 import { connect, loadParts } from './live.js';
 import { followLogs } from './logs.js';
 import { handleOsUpdates } from './os.js';
+import { resumeOutcomes } from './outcome.js';
 import { handleUploads } from './upload.js';
 
 const TICK_MS = 1000;
@@ -32,4 +34,7 @@ if (one('.shell')) {
   setInterval(refresh, TICK_MS);
   refresh();
   connect();
+  resumeOutcomes();
+  window.addEventListener('hashchange', openNamedControl);
+  openNamedControl();
 }

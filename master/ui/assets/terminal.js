@@ -1,6 +1,6 @@
 // Connects xterm.js to a shell in a task.
 import { socketUrl } from './api.js';
-import { one } from './dom.js';
+import { one, parse } from './dom.js';
 import { FitAddon } from './vendor/addon-fit.js';
 import { Terminal } from './vendor/xterm.js';
 
@@ -21,6 +21,13 @@ const send = (message) => socket.readyState === WebSocket.OPEN && socket.send(me
 const type = (text) => send(new TextEncoder().encode(text));
 const sendSize = () => send(JSON.stringify({ rows: terminal.rows, columns: terminal.cols }));
 
+/** A WebSocket does not reveal why it was refused. */
+async function explainLoss() {
+  const response = await fetch(location.href).catch(() => null);
+  const gone = response?.ok && parse(await response.text()).querySelector('#terminal-state')?.textContent;
+  if (gone) [reconnect.hidden, state.textContent] = [true, gone];
+}
+
 function connect() {
   let outcome = state.dataset.lost;
   terminal.reset();
@@ -38,6 +45,7 @@ function connect() {
   };
   socket.onclose = () => {
     [reconnect.hidden, state.textContent] = [false, outcome];
+    if (outcome === state.dataset.lost) void explainLoss();
   };
 }
 

@@ -4,10 +4,12 @@ use crate::components::{Tone, empty, icon, time};
 use crate::context::{Context, Request};
 use crate::texts::Language;
 use crate::{links, reasons};
-use bramble_core::model::{AppId, Outcome, State};
+use bramble_core::model::{AppId, Outcome, State, Time};
 use bramble_protocol::journal::{
-    Activity, Actor, JournalEntry, JournalFilter, NodeStart, Record, Severity, StartCause,
+    Activity, Actor, JournalEntry, JournalFilter, NodeStart, Object, Record, Severity, StartCause,
+    Verb,
 };
+use bramble_protocol::timestamp;
 use maud::{Markup, html};
 
 /// The number of entries on the overview, on an app's page, and on the Events page.
@@ -27,8 +29,26 @@ pub fn events_query(request: Request<'_>) -> Option<(JournalFilter, usize)> {
         }
         ("events", "") => {
             let severity = request.get("severity").parse().unwrap_or_default();
+            // The browser sends its local time, and that zone's offset in minutes.
+            let offset_ms = request.get("offset").parse::<i16>().map_or(0, i64::from) * 60_000;
+            let time = |name| {
+                Some(Time(
+                    timestamp::parse(&format!("{}:00.000Z", parameter(name)?))?
+                        .0
+                        .saturating_add_signed(-offset_ms),
+                ))
+            };
+            let (since, until) = (time("since"), time("until"));
             Some((
-                JournalFilter { text: parameter("q"), user: parameter("user"), severity, ..all },
+                JournalFilter {
+                    text: parameter("q"),
+                    user: parameter("user"),
+                    node: parameter("node"),
+                    since,
+                    until,
+                    severity,
+                    ..all
+                },
                 PAGE_MAX,
             ))
         }
@@ -86,6 +106,7 @@ fn tone(activity: &Activity) -> Tone {
             _,
             Activity::Deleted
             | Activity::NodeRemoved
+            | Activity::Changed { .. }
             | Activity::Request { .. }
             | Activity::LoggedIn
             | Activity::TaskExited { .. }
@@ -105,6 +126,7 @@ fn subject(t: Language, state: &State, record: &Record) -> (String, Option<Strin
         (Activity::Request { .. } | Activity::LoggedIn | Activity::LoginRefused, ..) => {
             (actor(t, record), None)
         }
+        (Activity::Changed { object, name, .. }, ..) => (name_of(t, *object, name), None),
         (Activity::VolumeFailedOver { volume }, ..) => (volume.clone(), None),
         // The record's path is the volume's group, which decides who sees it.
         (Activity::AlertRaised { key, .. } | Activity::AlertEnded { key }, ..)
@@ -128,15 +150,51 @@ fn subject(t: Language, state: &State, record: &Record) -> (String, Option<Strin
     }
 }
 
+fn name_of(t: Language, object: Object, name: &str) -> String {
+    let kind = match object {
+        Object::Node | Object::Workload => return name.into(),
+        Object::Volume => t.noun_volume(),
+        Object::Data => t.noun_data(),
+        Object::Secret => t.secret(),
+        Object::Network => t.noun_network(),
+        Object::Image => t.image(),
+        Object::Registry => t.registry(),
+        Object::User => t.noun_user(),
+        Object::Token => t.token(),
+        Object::Setting => t.noun_setting(),
+        Object::Grant => t.grant(),
+        Object::Backup => t.backup(),
+    };
+    format!("{kind} {name}").trim_end().into()
+}
+
+fn done_by(t: Language, verb: Verb, user: String) -> String {
+    match verb {
+        Verb::Created => t.event_created(user),
+        Verb::Changed => t.event_changed(user),
+        Verb::Deleted => t.event_deleted(user),
+        Verb::Started => t.event_started_by(user),
+        Verb::Stopped => t.event_stopped_by(user),
+        Verb::Restarted => t.event_restarted(user),
+        Verb::Moved => t.event_moved(user),
+        Verb::RolledBack => t.event_rolled_back(user),
+        Verb::Replaced => t.event_replaced(user),
+        Verb::Restored => t.event_restored(user),
+        Verb::GivenUp => t.event_given_up(user),
+        Verb::Protected => t.event_protected(user),
+    }
+}
+
 /// For example `ann (token ci, 10.0.0.7)` or `local user (pi-2)`.
 fn actor(t: Language, record: &Record) -> String {
     let Actor { user, token, address } = record.actor.clone().unwrap_or_default();
     let is_local = address.as_deref().is_none_or(|address| ["127.0.0.1", "::1"].contains(&address));
-    let place = record.node.clone().filter(|_| is_local).or(address);
+    let contacted = if record.activity.is_about_node() { None } else { record.node.clone() };
+    let place = if is_local { contacted.or(address) } else { address };
     let details = Vec::from_iter(token.map(|name| t.with_token(name)).into_iter().chain(place));
     let name =
         user.as_deref().unwrap_or(if is_local { t.local_user() } else { t.anonymous_user() });
-    format!("{name} ({})", details.join(", "))
+    if details.is_empty() { name.into() } else { format!("{name} ({})", details.join(", ")) }
 }
 
 fn predicate(t: Language, record: &Record) -> String {
@@ -152,6 +210,14 @@ fn predicate(t: Language, record: &Record) -> String {
             StartCause::Crash => t.event_crashed(version),
             StartCause::PowerLoss => t.event_power_lost(version),
         },
+        Activity::Changed { verb, .. } => done_by(t, *verb, actor(t, record)),
+        Activity::NodeRemoved if record.actor.is_some() => t.event_removed_by(actor(t, record)),
+        Activity::DrainStarted if record.actor.is_some() => t.event_drained_by(actor(t, record)),
+        Activity::DrainEnded if record.actor.is_some() => t.event_undrained_by(actor(t, record)),
+        Activity::VolumeFailedOver { .. } if record.actor.is_some() => {
+            t.event_failed_over_by(node, actor(t, record))
+        }
+        Activity::TaskUnreachable => t.event_task_unreachable(node),
         Activity::NodeJoined => t.event_joined().into(),
         Activity::NodeRemoved => t.event_node_removed().into(),
         Activity::NodeOffline => t.event_offline().into(),

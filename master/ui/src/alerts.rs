@@ -3,10 +3,11 @@
 use crate::components::{Tone, icon, time};
 use crate::context::Context;
 use crate::reasons::{self, untranslated};
-use crate::{format, links};
+use crate::{format, links, remedies};
 use bramble_core::alerts::{Alert, AlertKind, AlertSubject};
 use bramble_core::condition::{Condition, Health, Problem};
 use bramble_core::model::{AgentId, ExitReason, Role, Task};
+use bramble_core::remedy::Remedy;
 use bramble_core::scheduler::forecast_pending;
 use maud::{Markup, html};
 use std::collections::BTreeMap;
@@ -44,10 +45,29 @@ pub fn list(context: &Context<'_>, alerts: &[&Alert]) -> Markup {
         @let Message { tone, title, detail, action: (label, url) } = describe(context, alert);
         li.alert.(tone.class()) data-key=(url) data-kind=(alert.kind.name()) {
             (icon(tone.class()))
-            div { h3 { (title) } p.muted { (detail) } }
+            div { h3 { (title) } p.muted { (detail) (remedy(context, alert)) } }
             a.button href=(url) { (label) }
         }
     } } }
+}
+
+/// Alerts with a translated explanation need only the buttons.
+fn remedy(context: &Context<'_>, alert: &Alert) -> Markup {
+    use AlertKind as K;
+    let has_problem = |id| context.health(id).is_some_and(|health| health.problem.is_some());
+    let is_explained = matches!(&alert.subject, AlertSubject::App(id) if has_problem(id))
+        || matches!(
+            alert.kind,
+            K::NodeUnreachable
+                | K::JobFailed
+                | K::Undervoltage
+                | K::Throttled
+                | K::DiskFull
+                | K::JobPending
+                | K::FrequentElections
+        );
+    let render = if is_explained { remedies::buttons } else { remedies::steps };
+    render(context.request, context.state, &alert.remedy)
 }
 
 fn describe(context: &Context<'_>, alert: &Alert) -> Message {
@@ -161,6 +181,13 @@ fn failed_check(context: &Context<'_>, health: &Health<'_>, task: &Task) -> Mark
 fn obstacles(context: &Context<'_>, health: &Health<'_>) -> Markup {
     let (t, snapshot) = (context.t, context.snapshot);
     let forecast = forecast_pending(context.state, snapshot.offers.to_vec(), &health.record.app);
+    let mut advice: Vec<Remedy> = Vec::new();
+    for reason in forecast.blockers.iter().flat_map(|(_, reasons)| reasons) {
+        let remedy = reason.remedy();
+        if !advice.contains(&remedy) && advice.len() < REASONS_MAX {
+            advice.push(remedy);
+        }
+    }
     let mut nodes: BTreeMap<String, Vec<&AgentId>> = BTreeMap::new();
     for (node, reasons) in &forecast.blockers {
         let reasons: Vec<String> =
@@ -185,6 +212,7 @@ fn obstacles(context: &Context<'_>, health: &Health<'_>) -> Markup {
         @for (index, (_, names, reason)) in lines.iter().take(REASONS_MAX).enumerate() {
             @if index > 0 { br; } (names) " – " (reason)
         }
+        @for remedy in &advice { (remedies::buttons(context.request, context.state, remedy)) }
     }
 }
 
@@ -254,7 +282,7 @@ fn of_other(context: &Context<'_>, alert: &Alert) -> Message {
         AlertKind::JobPending => html! { (t.no_suitable_node()) },
         AlertKind::FrequentElections => html! { (t.leader_changes_remedy()) br; (what) },
         AlertKind::VolumeDegraded => html! { (t.lacks_copy_detail()) br; (what) },
-        _ => html! { (what) br; (untranslated(&alert.remedy.to_string())) },
+        _ => what,
     };
     Message { tone, title, detail, action }
 }

@@ -29,10 +29,11 @@ pub fn page(context: &Context<'_>, view: View) -> String {
                     }
                 }
                 div #notice .card.pad role="alert" hidden data-expired=(t.session_expired())
-                    data-offline=(t.no_response()) data-done=(t.done()) {}
+                    data-offline=(t.no_response()) data-done=(t.done()) data-pending=(t.in_progress())
+                    data-interrupted=(t.interrupted()) data-missing=(t.control_missing()) data-invalid-name=(t.invalid_name()) {}
                 dialog #confirm .card aria-labelledby="confirm-title" data-locked=(t.confirm_force())
                     data-override=(t.override_deployment()) data-test-failed=(t.test_failed())
-                    data-save-anyway=(t.save_anyway()) {
+                    data-save-anyway=(t.save_anyway()) data-changed=(t.changed_meanwhile()) data-overwrite=(t.overwrite()) {
                     form.stack method="dialog" {
                         h2 #confirm-title {}
                         p {}
@@ -121,7 +122,8 @@ fn banners(context: &Context<'_>) -> Markup {
                     }
                 }
             }
-            p #stale .banner.warn hidden { b { (t.no_leader()) } " " (t.no_leader_detail()) }
+            p #stale .banner.warn hidden { b { (t.no_leader()) } " " (t.no_leader_detail())
+                @if context.request.may(Role::Admin, "/") { " " a href="/ui/recover" { (t.recover()) } } }
         }
     }
 }

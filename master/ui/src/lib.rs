@@ -15,6 +15,8 @@ mod links;
 mod login;
 pub mod parts;
 mod reasons;
+mod recovery;
+mod remedies;
 mod texts;
 mod views;
 
@@ -22,6 +24,7 @@ pub use activity::{event_text, events_query};
 pub use context::{ClusterSnapshot, DiskUsage, Query, Request, Usage, Used};
 pub use format::instance as instance_name;
 pub use login::{LoginError, LoginForm, LoginStage, continue_to_https, login};
+pub use recovery::{RecoveryStage, recovery};
 pub use texts::Language;
 
 use bramble_core::model::{AgentId, AppId, JobName, Role};

@@ -24,6 +24,8 @@ pub enum LoginStage {
     /// The visitor has just created the first user.
     UserCreated,
     HasUsers,
+    /// No session can begin.
+    NoLeader,
 }
 
 #[derive(Clone, Copy)]
@@ -81,11 +83,14 @@ pub fn login(t: Language, LoginForm { next, error, stage }: LoginForm<'_>) -> St
             @if !is_about_code { (field_error(message.as_deref())) }
             button.button.primary { @if first { (t.create_user()) } @else { (t.log_in()) } }
         }
+        @if stage == LoginStage::NoLeader {
+            p.banner.warn { b { (t.no_leader()) } " " a href="/ui/recover" { (t.recover()) } }
+        }
         @if stage == LoginStage::NoUsers {
             small { (t.no_user_yet()) br; code { "bramble user create NAME admin" } }
         }
     };
-    document(t, title, &content)
+    page(t, title, &content)
 }
 
 /// Renders a page that links to `url`, and explains the certificate warning that follows.
@@ -98,14 +103,14 @@ pub fn continue_to_https(t: Language, url: &str) -> String {
             a.button.primary href=(url) { (t.https_continue()) }
         }
     };
-    document(t, t.https_title(), &content)
+    page(t, t.https_title(), &content)
 }
 
 fn user_created(t: Language) -> Markup {
     html! { p.row.ok.tone role="status" { (icon("ok")) span { (t.user_created()) } } }
 }
 
-fn document(t: Language, title: &str, content: &Markup) -> String {
+pub(crate) fn page(t: Language, title: &str, content: &Markup) -> String {
     format::document(html! {
         (DOCTYPE)
         html lang=(t.code()) {

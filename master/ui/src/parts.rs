@@ -119,7 +119,7 @@ pub fn join(t: Language, (token, is_agent): (&str, bool), qr_modules: &[Vec<bool
         p { (t.join_settings_hint()) }
         pre tabindex="0" { "token = \"" (token) "\"" }
         p { (t.join_cloud_init_hint()) }
-        form.stack method="get" action="/ui/vendor-data" {
+        form.stack method="get" action="/ui/vendor-data" data-download="vendor-data" {
             (Input { hint: t.release_url_hint(), ..Input::new(t.release_url(), "from") })
             (Input { hint: t.release_checksum_hint(), ..Input::new(t.release_checksum(), "checksum") })
             input type="hidden" name="agent" value=(is_agent);
@@ -134,6 +134,18 @@ pub fn join(t: Language, (token, is_agent): (&str, bool), qr_modules: &[Vec<bool
             (rotate.confirm("", t.confirm_rotate_token()).button())
         }
     } })
+}
+
+pub use crate::views::node_loss::drain;
+pub use crate::views::protection::plan as protection;
+
+/// Renders the buttons for the remedy of a refusal.
+pub fn remedy(
+    request: Request<'_>,
+    state: &bramble_core::model::State,
+    remedy: &bramble_core::remedy::Remedy,
+) -> String {
+    crate::remedies::buttons(request, state, remedy).into_string()
 }
 
 /// Renders the OS and the disks of a node.

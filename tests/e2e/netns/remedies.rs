@@ -6,13 +6,22 @@ use crate::netns::cluster::Cluster;
 use crate::netns::lost_nodes::{REVERT_DISK, outdate_saved_owner, revert_voter, while_off};
 use bramble_tests::{BusyboxImage, Client, default_restic_image};
 use steps::Step::{self, Advice, Alert, App, Call, Registry, Remedy, Serve, Sh, Stopped, Until};
+use steps::Tool;
 
-/// Registers each row as a test, so that rows run in parallel and fail independently.
+/// Registers each row as a test, so that rows run in parallel and fail independently. A row with `+ browser` runs
+/// again with only a browser for its remedies.
 macro_rules! faults {
-    ($($name:ident: $steps:expr;)*) => {$(
+    (@browser $name:ident $steps:expr;) => {};
+    (@browser $name:ident $steps:expr; $marker:ident) => {
         bramble_tests::runner::submit! {
-            bramble_tests::runner::Test::new(module_path!(), stringify!($name), || steps::run(&$steps)).full()
+            bramble_tests::runner::Test::new(module_path!(), concat!(stringify!($name), "_in_the_browser"), || steps::run(&$steps, Tool::Browser)).full()
         }
+    };
+    ($($name:ident $(+ $browser:ident)?: $steps:expr;)*) => {$(
+        bramble_tests::runner::submit! {
+            bramble_tests::runner::Test::new(module_path!(), stringify!($name), || steps::run(&$steps, Tool::Shell)).full()
+        }
+        faults!(@browser $name $steps; $($browser)?);
     )*};
 }
 
@@ -58,7 +67,7 @@ fn set_clock(cluster: &mut Cluster, offset_s: i64) {
 }
 
 faults! {
-    full_disk: [SMALL_DISK, READY, Sh("fallocate -l 300M data/filler"), Alert("disk is nearly full"),
+    full_disk + browser: [SMALL_DISK, READY, Sh("fallocate -l 300M data/filler"), Alert("disk is nearly full"),
         Remedy("bramble image prune"), Advice("files outside bramble"), Sh("rm data/filler")];
     no_inodes: [SMALL_DISK, READY, Sh("mkdir data/filler; cd data/filler; ! touch $(seq 3000)"),
         Alert("data is running out of inodes"), Advice("delete files"), Sh("rm -r data/filler"), App("web", ""), RUNS];
@@ -80,7 +89,7 @@ faults! {
         Alert("Raft log is damaged"), Advice("bramble restore"), Stopped("bramble restore saved --yes")];
     reverted_master: [Sh("bramble backup create saved --unencrypted"), Call(|cluster| revert_voter(cluster, "8105")),
         Alert("went back in time"), Advice("bramble restore"), Stopped("bramble restore saved --yes")];
-    reverted_volume: [Call(outdate_saved_owner), Call(|cluster| while_off(cluster, 1, REVERT_DISK)),
+    reverted_volume + browser: [Call(outdate_saved_owner), Call(|cluster| while_off(cluster, 1, REVERT_DISK)),
         Alert("Its apps are stopped"), Remedy("bramble volume failover db"), Until("bramble exec db cat data/file | grep new")];
 
     overheating: [Sh("echo 85000 > sys/class/thermal/zone0/temp"), Alert("85 degrees"),
@@ -97,8 +106,8 @@ faults! {
 
     node_without_power: [ON_AGENT, RUNS, Call(|cluster| cluster.lab.power_off(1)), Alert("node is unreachable"),
         Advice("check its power"), Call(|cluster| cluster.lab.power_on(1)), RUNS];
-    lost_node: [Call(|cluster| cluster.lab.power_off(1)), Alert("node is unreachable"),
-        Advice("bramble node rm agent1"), Sh("bramble node rm agent1 --yes")];
+    lost_node + browser: [Call(|cluster| cluster.lab.power_off(1)), Alert("node is unreachable"),
+        Remedy("bramble node rm agent1")];
     killed_gateway: [App("web", r#""cmd": "exec busybox httpd -f -p $PORT0", "labels": {"HAPROXY_0_VHOST": "localhost"}"#),
         Until("curl -sf localhost/stdout"), Sh("kill -9 $(pgrep -f \"gatewa[y] $PWD/\")"), Until("curl -sf localhost/stdout")];
     flushed_ruleset: [IMAGE, BRIDGED, RUNS, Sh("nft flush ruleset"), Until("nft list ruleset | grep masquerade")];
@@ -117,14 +126,14 @@ faults! {
         Alert("certificate"), Advice("bramble secret"),
         Sh("openssl req -x509 -newkey rsa:2048 -nodes -days 90 -subj /CN=a -addext subjectAltName=DNS:a.test -keyout - | bramble secret create shop -")];
 
-    rejected_webhook: [Serve(Some(400)), FAILED_NOTIFICATION, Alert("webhook failed"), Serve(Some(200)), Remedy("bramble notification test")];
-    redirected_webhook: [Serve(Some(301)), FAILED_NOTIFICATION, Alert("301"), Advice("check the settings webhook"),
+    rejected_webhook + browser: [Serve(Some(400)), FAILED_NOTIFICATION, Alert("webhook failed"), Serve(Some(200)), Remedy("bramble notification test")];
+    redirected_webhook + browser: [Serve(Some(301)), FAILED_NOTIFICATION, Alert("301"), Advice("check the settings webhook"),
         Sh("bramble settings webhook=http://127.0.0.1:9099/ready"), Remedy("bramble notification test")];
-    unreachable_heartbeat: [Serve(None), Sh("bramble settings heartbeat-url=http://127.0.0.1:9099/"), Alert("heartbeat failed"),
+    unreachable_heartbeat + browser: [Serve(None), Sh("bramble settings heartbeat-url=http://127.0.0.1:9099/"), Alert("heartbeat failed"),
         Serve(Some(200)), Remedy("bramble notification test")];
-    unmounted_backup_disk: [RESTIC, SCHEDULE, Sh("mv disk away; ! bramble backup run"), Alert("the last backup failed"),
+    unmounted_backup_disk + browser: [RESTIC, SCHEDULE, Sh("mv disk away; ! bramble backup run"), Alert("the last backup failed"),
         Sh("mv -T away disk"), Remedy("bramble backup run")];
-    damaged_repository: [RESTIC, SCHEDULE,
+    damaged_repository + browser: [RESTIC, SCHEDULE,
         Sh("printf damage | dd of=$(ls -S disk/data/*/* | head -1) seek=1 conv=notrunc; ! bramble backup run"),
         Alert("repository is damaged"), Sh("bramble backup ls | grep damaged"), Advice("restic check --read-data"),
         Sh("export RESTIC_PASSWORD=thorny RESTIC_REPOSITORY=disk RESTIC_CACHE_DIR=cache
@@ -147,7 +156,7 @@ faults! {
         App("web", r#""instances": 0, "env": {"KEY": {"secret": "s"}}, "secrets": {"s": {"source": "key"}}"#),
         Sh("bramble secret rm key --force; bramble scale web=1"), Alert("missing secret"), Advice("bramble why web"),
         Sh("bramble why web | grep 'bramble secret'; echo x | bramble secret create key -"), RUNS];
-    forgotten_canary: [App("web", r#""instances": 2"#), Call(|cluster| drop(cluster.lab.node(0).running("web", 2))),
+    forgotten_canary + browser: [App("web", r#""instances": 2"#), Call(|cluster| drop(cluster.lab.node(0).running("web", 2))),
         App("web", r#""instances": 2, "cmd": "exec sleep 2000", "labels": {"BRAMBLE_CANARY": "1"}"#),
         Alert("awaiting promotion"), Remedy("bramble deployment promote web")];
 }

@@ -4,7 +4,11 @@ use crate::netns::cluster::{Cluster, hosts};
 use crate::scenarios::compose_files::project;
 use crate::scenarios::full_backup::text;
 use bramble_tests::lab::Host;
-use bramble_tests::{BusyboxImage, Client, e2e, eventually, require_programs, volume_app};
+use bramble_tests::{
+    BusyboxImage, Client, Node, e2e, eventually, require_btrfs, require_programs, succeed,
+    volume_app,
+};
+use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
@@ -17,12 +21,8 @@ fn the_web_ui_survives_master_failures() {
     let mut cluster = Cluster::of(hosts, 3);
     // The laptop has a browser, and no node.
     cluster.start_some(3);
-    for (name, role) in [("ann", "admin"), ("joe", "view")] {
-        let password = format!("{name}-password");
-        let node = cluster.lab.node(0);
-        let added = node.bramble_with_input(&["user", "create", name, role], password.as_bytes());
-        assert!(added.status.success(), "{added:?}");
-    }
+    add_user(cluster.lab.node(0), "ann", "admin");
+    add_user(cluster.lab.node(0), "joe", "view");
     let first = cluster.leader_among(&[0, 1, 2]);
     let ui_host = (first + 1) % 3;
     let url = format!("http://{}:8080", cluster.lab.address(ui_host));
@@ -79,7 +79,79 @@ fn the_web_ui_reports_inherited_and_missing_data() {
     eventually("the loss", || {
         (master.get("/v1/bramble/agents/agent1")["reachable"] == false).then_some(())
     });
-    let added = master.bramble_with_input(&["user", "create", "ann", "admin"], b"ann-password");
-    assert!(added.status.success(), "{added:?}");
+    add_user(master, "ann", "admin");
     browser.run(master, "lost_node.py");
+}
+
+pub fn add_user(node: &Node, name: &str, role: &str) {
+    let added = node
+        .bramble_with_input(&["user", "create", name, role], format!("{name}-password").as_bytes());
+    assert!(added.status.success(), "{added:?}");
+}
+
+/// Returns a cluster with one object of most kinds.
+fn populated() -> Cluster {
+    require_btrfs();
+    let cluster = Cluster::form(1, 1);
+    let master = cluster.lab.node(0);
+    master.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    for version in [1, 2] {
+        let file = format!(
+            "services: {{db: {{image: app, stop_signal: KILL, volumes: ['data:/d'], environment: {{V: {version}}}}}}}\nvolumes: {{data: {{}}}}"
+        );
+        let file = project(master, &[("compose.yaml", &file)]).join("compose.yaml");
+        master.succeeds(&["compose", "-f", text(&file), "up", "-d", "--wait"]);
+        let app = json!({"cmd": format!("exec sleep 100{version}"), "cpus": 0.1, "mem": 16,
+            "labels": {"BRAMBLE_READY_AFTER": "4s"}});
+        cluster.write(&[0], "PUT", "/v2/apps/web?force=true", &app.to_string());
+    }
+    let dump = json!({"command": "true", "schedule": "0 3 * * *", "environmentVariables": [{"name": "KEPT", "value": "1"}]});
+    cluster.write(&[0], "PUT", "/v1/bramble/jobs/dump", &dump.to_string());
+    cluster.write(
+        &[0],
+        "PUT",
+        "/v1/bramble/jobs/clean",
+        r#"{"command": "true", "parents": ["dump"]}"#,
+    );
+    cluster.write(&[0], "PUT", "/v1/bramble/secrets/key", r#"{"value": "1"}"#);
+    master.succeeds(&["network", "create", "spare"]);
+    master.deployed();
+    add_user(master, "ann", "admin");
+    cluster
+}
+
+/// Runs a script against the agent, which passes all requests on, or against the master if the agent is off.
+pub fn run_in_browser(cluster: &Cluster, script: &str, arguments: &[&str]) {
+    let mut command = Client::browser().command(cluster.lab.node(0), script);
+    let is_up = cluster.lab.node(0).get("/v1/bramble/agents/agent1")["reachable"] == true;
+    command.arg(format!("https://{}:8080", cluster.lab.address(is_up.into()))).args(arguments);
+    println!("{}", succeed(command));
+}
+
+#[e2e(full, slots = 4, seconds = 120)]
+fn each_operation_of_the_web_ui_shows_its_error() {
+    run_in_browser(&populated(), "failures.py", &[]);
+}
+
+#[e2e(full, slots = 4, seconds = 120)]
+fn the_web_ui_shows_stored_outcomes_and_their_users() {
+    run_in_browser(&populated(), "outcomes.py", &[]);
+}
+
+#[e2e(full, slots = 4, seconds = 90)]
+fn the_web_ui_recovers_a_lost_quorum() {
+    let browser = Client::browser();
+    let mut cluster = Cluster::form(3, 0);
+    add_user(cluster.lab.node(0), "ann", "admin");
+    add_user(cluster.lab.node(0), "joe", "operate");
+    let app = json!({"cmd": "exec sleep 1000", "cpus": 0.1, "mem": 16, "constraints": [["hostname", "IS", "master1"]]});
+    cluster.write(&[0], "PUT", "/v2/apps/web", &app.to_string());
+    let task = cluster.lab.node(0).running("web", 1)[0]["id"].clone();
+    cluster.lab.power_off(1);
+    cluster.lab.power_off(2);
+    cluster
+        .wait_for("the loss of the quorum", || cluster.leader_seen_by(0).is_none().then_some(()));
+    browser.run(cluster.lab.node(0), "recovery.py");
+    assert_eq!(cluster.lab.node(0).running("web", 1)[0]["id"], task);
+    cluster.write(&[0], "PUT", "/v1/bramble/secrets/key", r#"{"value": "1"}"#);
 }

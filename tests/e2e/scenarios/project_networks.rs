@@ -211,7 +211,11 @@ fn runs_and_jobs_join_networks() {
 #[e2e(seconds = 40)]
 fn a_node_that_dies_while_tasks_start_returns_and_runs_them() {
     let mut node = started();
-    let file = write(&node, "shop", "services: {web: {image: app, stop_signal: KILL, restart: always, scale: 6}}");
+    let file = write(
+        &node,
+        "shop",
+        "services: {web: {image: app, stop_signal: KILL, restart: always, scale: 6}}",
+    );
     let mut client = node.command(&["deploy", &file]).spawn().unwrap();
     // Some containers then exist, but have no network yet.
     eventually("a starting task", || node.log().contains("TASK_STARTING").then_some(()));

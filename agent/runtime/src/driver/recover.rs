@@ -156,7 +156,11 @@ async fn adopt_live(
 /// started is cheaper to replace than to wait for.
 async fn is_admitted(driver: &ContainerDriver, owner: &Assignment, is_created: bool) -> bool {
     let Some(at) = owner.spec.overlay else { return true };
-    !is_created && matches!(tokio::time::timeout(READMISSION_TIMEOUT, driver.gateway.admission(at)).await, Ok(Ok(_)))
+    !is_created
+        && matches!(
+            tokio::time::timeout(READMISSION_TIMEOUT, driver.gateway.admission(at)).await,
+            Ok(Ok(_))
+        )
 }
 
 fn log_network_error(task_id: &TaskId, error: &NetworkError, message: &'static str) {

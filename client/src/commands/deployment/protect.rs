@@ -122,6 +122,12 @@ async fn run(
     if !global.json && !(plan.volumes.is_empty() && plan.bound_paths.is_empty()) {
         table.print()?;
     }
+    if loaded.is_some() {
+        note!(
+            "note: the project changes to copy mode, and stops while its bound paths are copied. Later changes to them, but no \
+             deletions, reach the services with the next deployment"
+        );
+    }
     facts::print_notes(&plan.notes, &plan.warnings);
     let changes =
         plan.restarts || loaded.is_some() || plan.volumes.iter().any(|volume| volume.changes);

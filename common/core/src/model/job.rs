@@ -368,6 +368,11 @@ impl State {
         let own = own.take_while(move |(name, _)| name.as_str().starts_with(&prefix));
         own.map(|(_, record)| &**record).filter(|record| record.job.trigger != Trigger::Single)
     }
+    pub fn dependents_of<'a>(&'a self, name: &'a JobName) -> impl Iterator<Item = &'a JobRecord> {
+        let follows = move |it: &&JobRecord| matches!(&it.job.trigger, Trigger::Parents(parents) if parents.contains(name));
+        self.jobs.values().map(|record| &**record).filter(follows)
+    }
+
     /// Returns a job's active runs, sorted by id.
     pub fn runs_of(&self, name: &JobName) -> Vec<&super::Instance> {
         let path = name.path();

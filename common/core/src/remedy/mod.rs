@@ -62,6 +62,17 @@ impl Remedy {
             .and_run("then remove it", Operation::remove_snapshot(volume, snapshot))
     }
 
+    pub fn steps(&self) -> &[RemedyStep] {
+        &self.0
+    }
+
+    pub fn operations(&self) -> impl Iterator<Item = &Operation> {
+        self.0.iter().filter_map(|step| match step {
+            RemedyStep::Run { operation, .. } => Some(operation),
+            RemedyStep::Edit { .. } | RemedyStep::Outside { .. } => None,
+        })
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

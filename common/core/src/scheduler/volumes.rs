@@ -1,11 +1,11 @@
 //! Decides on which agents a task can use its volumes.
 
 use super::AgentFit;
+use crate::model::LocalPaths;
 use crate::model::{
     Agent, AgentId, App, DataItem, Goal, Ineligibility, LABEL_REPLICATION, Reservation, Resources,
     State, VolumeConflict, VolumeId, VolumeRecord, loop_file_bytes,
 };
-use crate::model::LocalPaths;
 use crate::replay;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;

@@ -96,7 +96,9 @@ pub(super) fn deploy_change(
     draft.restarts.extend(image_waits::resumed(&waits).map(|(id, _)| id.clone()));
     let mut deployment = deployment(state, id, &draft, request.rollback_of.clone())?;
     // A rollback never gets a rollout; otherwise two versions could replace each other forever.
-    if request.rollback_of.is_none() && !request.project.is_some_and(|it| projects::moves_data(state, it)) {
+    if request.rollback_of.is_none()
+        && !request.project.is_some_and(|it| projects::moves_data(state, it))
+    {
         deployment.rollouts =
             rollouts::of(state, &deployment, request.project.map(|(_, commit)| commit));
         rollouts::enter_step(&mut deployment, state.now);

@@ -90,7 +90,8 @@ pub(super) fn images_before(state: &State, draft: &Draft) -> BTreeMap<GroupId, I
 
 /// Returns whether a deployment changes the mode of local paths. The earlier definitions then have outdated data.
 pub(super) fn moves_data(state: &State, (id, commit): ProjectDeployment<'_>) -> bool {
-    commit.files.is_some() && state.projects.get(id).is_some_and(|it| it.spec.local_paths != commit.spec.local_paths)
+    commit.files.is_some()
+        && state.projects.get(id).is_some_and(|it| it.spec.local_paths != commit.spec.local_paths)
 }
 
 /// Marks the current revisions in which a draft replaces a service that has never worked.
@@ -105,7 +106,8 @@ pub(super) fn record_failures(state: &mut State, draft: &Draft, commit: Option<&
         let is_on_trial = commit.is_some_and(|commit| commit.files.is_some())
             && state.rollout(id).is_some_and(|rollout| !rollout.is_trusted())
             && !state.has_healthy_task(id);
-        let has_failed = is_replaced && (state.has_only_failed(id) || is_on_trial || state.runs_until_pulled(id).is_some());
+        let has_failed = is_replaced
+            && (state.has_only_failed(id) || is_on_trial || state.runs_until_pulled(id).is_some());
         if let Some(group) = GroupId::parent_of(id.as_str()).filter(|_| has_failed)
             && let Some(current) = record_mut(state, &group).revisions.last_mut()
         {

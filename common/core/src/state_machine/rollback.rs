@@ -8,9 +8,8 @@ use crate::deploy;
 use crate::event::Event;
 use crate::model::{
     App, AppId, AuditEntry, AuditRecord, Deployment, DeploymentFailure, DeploymentId,
-    DeploymentOutcome, GroupId, GroupRecord, ProjectOperation,
-    RollbackOf, RollbackReason, RollbackRecord,
-    RolloutKind, State, Time,
+    DeploymentOutcome, GroupId, GroupRecord, ProjectOperation, RollbackOf, RollbackReason,
+    RollbackRecord, RolloutKind, State, Time,
 };
 use crate::replay;
 
@@ -58,7 +57,9 @@ pub(super) fn roll_back(
     let (version, mut events) = apps::deploy_change(state, &request)?;
     // A repeated `up` is a later operation that waits for the same deployment.
     let waits = |it: &&mut ProjectOperation| {
-        it.desired.is_up() && it.version >= undone && apps.iter().any(|app| it.services.contains(app.app_id()))
+        it.desired.is_up()
+            && it.version >= undone
+            && apps.iter().any(|app| it.services.contains(app.app_id()))
     };
     for operation in state.project_operations.values_mut().filter(waits) {
         operation.outcome =

@@ -334,6 +334,9 @@ pub enum ProgressState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct OutcomeRequest {
+    /// Also waits for all apps that the deployment has changed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub all_apps: bool,
     pub deployment_id: String,
     /// The version that the deployment has created.
     pub version: String,

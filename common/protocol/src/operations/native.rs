@@ -473,6 +473,10 @@ operations! {
         /// Start the scheduled backup now
         POST RequestBackup: Trusted => 200 BackupScheduleView;
     }
+    "/v1/bramble/backups/schedule/verify" () Leader {
+        /// Read all data of the scheduled backups back
+        POST VerifyBackups: Trusted Stream => 204 Empty;
+    }
     "/v1/bramble/backups/repository" () Leader {
         /// List or restore the contents of the backup repository
         POST UseBackupRepository: Trusted Stream ?(image: Option<String>, memory_mib: Option<u32>), RepositoryRequest => 200 Binary;
@@ -515,7 +519,7 @@ operations! {
         /// Get a job and its runs
         GET GetJob: View => 200 JobDetails;
         /// Create or replace a job
-        PUT PutJob: Operate ?(create: bool, dry_run: bool), Definition => 200 | 204 JobDetails;
+        PUT PutJob: Operate ?(create: bool, dry_run: bool, merge: bool, basis: Option<String>, force: bool), Definition => 200 | 204 JobDetails;
         /// Enable or disable a job
         PATCH ChangeJob: Operate, JobPatch => 200 JobDetails;
         /// Remove a job

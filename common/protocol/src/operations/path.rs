@@ -32,6 +32,11 @@ pub struct PathParams {
 
 impl PathParams {
     /// Returns the part that identifies the resource.
+    /// Returns all values, separated by slashes.
+    pub fn joined(&self) -> String {
+        self.values.join("/")
+    }
+
     pub fn first(&self) -> &str {
         self.values.first().map_or("", String::as_str)
     }

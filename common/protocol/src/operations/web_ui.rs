@@ -16,6 +16,10 @@ operations! {
     "/ui/part/masters" () Leader { GET UiMasters: View Any; }
     "/ui/part/certificates" () Leader { GET UiCertificates: ViewAll Any; }
     "/ui/support-bundle" () Leader { GET UiSupportBundle: Trusted Any; }
+    "/ui/recover" () Node, Public { GET UiRecoveryForm: View Any; POST UiRecover: Own Any; }
+    "/ui/part/remedy" () Leader { GET UiRemedy: View Any ?(steps: String); }
+    "/ui/part/drain/{agent+}" (agent) Leader { GET UiDrain: View Any; }
+    "/ui/part/protection/{name+}" (name) Leader { GET UiProtection: Change Any; }
     "/ui/part/what-if" () Leader { GET UiWhatIf: ViewAll Any ?(node: Option<String>); }
     "/ui/part/backups" () Leader { GET UiBackups: Trusted Any; }
     "/ui/part/join" () Leader { GET UiJoin: Trusted Any ?(agent: bool); }
@@ -29,7 +33,7 @@ operations! {
     "/ui/logs/{app+}" (app) Leader {
         GET UiLogs: Own Stream ?(
             instance: Option<String>, task: Option<String>, follow: bool, tail: Option<u32>, since: Option<String>,
-            until: Option<String>, grep: Option<String>
+            until: Option<String>, grep: Option<String>, stderr: Option<bool>
         ) => 101 Empty;
     }
     "/ui/{path*}" (path) Leader { GET UiPage: Own Any; }

@@ -17,6 +17,7 @@ use bramble_core::model::{
 };
 use bramble_core::scheduler::run_pending_reason;
 use bramble_master::propose::Committed;
+use bramble_protocol::chronos;
 use bramble_protocol::chronos::schedule;
 use bramble_protocol::native::{JobDetails, JobPatch, JobSummary, RunStarted, RunView};
 use bramble_protocol::normalize::job::checked;
@@ -149,12 +150,21 @@ fn past(run: &PastRun) -> RunView {
 /// JSON. With `create`, fails if the job exists.
 pub(crate) async fn put(
     call: &RequestContext,
-    name: &str,
+    op: &bramble_protocol::operations::PutJob,
     body: Body,
-    create: bool,
-    dry_run: bool,
 ) -> Result<Typed<JobDetails>, ApiError> {
+    let (name, create, dry_run) = (op.job.as_str(), op.create, op.dry_run);
     let mut body = body::any_json(&call.headers, body).await?;
+    let _guard = call.shared.edit_locks.lock_all().await;
+    if op.merge || op.basis.is_some() {
+        let record = super::find(call, name)?;
+        if !op.force && op.basis.as_ref().is_some_and(|basis| *basis != chronos::basis(&record)) {
+            return Err(ApiError::ChangedMeanwhile);
+        }
+        if op.merge {
+            body = merged(chronos::editable(&record), body);
+        }
+    }
     if let Some(job) = body.as_object_mut() {
         let body_name = job.entry("name").or_insert_with(|| name.into());
         if body_name.as_str() != Some(name) {
@@ -177,6 +187,22 @@ pub(crate) async fn put(
     } else {
         Ok(Typed::json(StatusCode::OK, &one(call, name)?))
     }
+}
+
+/// Replaces the fields that `changes` has, and removes those that are null. A container keeps all but its image.
+fn merged(mut job: serde_json::Value, mut changes: serde_json::Value) -> serde_json::Value {
+    if let Some(image) = changes.pointer("/container/image").cloned() {
+        changes["container"] = job["container"].take();
+        changes["container"]["image"] = image.clone();
+        if image.is_null() {
+            changes["container"].take();
+        }
+    }
+    if let (Some(fields), Some(changes)) = (job.as_object_mut(), changes.as_object_mut()) {
+        fields.append(changes);
+        fields.retain(|_, value| !value.is_null());
+    }
+    job
 }
 
 /// `PATCH /v1/bramble/jobs/{job}`: disables or enables a job, and changes nothing else.
@@ -202,6 +228,18 @@ pub(crate) async fn patch(
 }
 
 pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<(), ApiError> {
+    let record = super::find(call, name)?;
+    // Dependents take over the trigger of a removed job, and whether it is disabled. They must not run without it.
+    if !record.job.disabled
+        && call.api().store.read(|state| state.dependents_of(&record.job.name).next().is_some())
+    {
+        let job = Box::new(Job { disabled: true, ..record.job.clone() });
+        log::commit(
+            call,
+            Command::PutJob { job, next: record.next, left: record.left, counts: record.counts },
+        )
+        .await?;
+    }
     log::commit(call, Command::RemoveJob { name: JobName::new(name) }).await?;
     Ok(())
 }

@@ -6,7 +6,7 @@ use crate::error::ApiError;
 use bramble_core::alerts::AlertKind;
 use bramble_core::deploy::{Until, Verdict, Watch, awaits_lost_node, stranded_tasks};
 use bramble_core::model::{
-    AppId, DeploymentId, DeploymentOutcome, GroupId, ProjectOperation, State, Time,
+    AppId, AppRecord, DeploymentId, DeploymentOutcome, GroupId, ProjectOperation, State, Time,
 };
 use bramble_protocol::native::{
     DeploymentProgress, ObstacleView, OutcomeRequest, ProgressState, Why,
@@ -22,11 +22,25 @@ pub(crate) async fn outcome(
     call: &RequestContext,
     request: OutcomeRequest,
 ) -> Result<DeploymentProgress, ApiError> {
-    let apps = BTreeSet::from_iter(
+    let mut apps = BTreeSet::from_iter(
         request.apps.iter().map(|id| AppId::new(format!("/{}", id.trim_matches('/')))),
     );
     let deployment = &DeploymentId::new(request.deployment_id);
     let version = timestamp::parse(&request.version).unwrap_or(Time(u64::MAX));
+    if request.all_apps {
+        call.api().store.read(|state| {
+            let has_version = |record: &AppRecord| {
+                record.at_version(version).is_some_and(|app| app.version == version)
+            };
+            apps.extend(
+                state
+                    .apps
+                    .iter()
+                    .filter(|(_, record)| has_version(record))
+                    .map(|(id, _)| id.clone()),
+            );
+        });
+    }
     let watch = Watch { deployment, version, apps: &apps, until: request.until };
     let deadline = Instant::now() + Duration::from_millis(request.wait_ms).min(WAIT_MAX);
     // The request's own state is a filtered snapshot.

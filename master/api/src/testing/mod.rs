@@ -127,6 +127,7 @@ impl Node {
             artifacts: setup
                 .artifact_store
                 .then(|| Arc::new(Artifacts::open(&directory.path().join("artifacts")).unwrap())),
+            recovery: <_>::default(),
             bind_paths: Arc::new(|_, _| Box::pin(std::future::ready(Ok(())))),
             measured: Arc::new(|| Box::pin(std::future::ready(<_>::default()))),
             settings: serde_json::json!({ "http": { "value": "x", "origin": "flag" } }),

@@ -40,11 +40,11 @@ async fn requests_are_recorded_with_their_client_but_without_secrets() {
 
     let all = node.get(EVENTS).await;
     for sentence in [
-        "local user (node1) sent PUT /v1/bramble/users/joe/tokens/ci: status 201.",
+        "Token joe/ci was created by local user (node1).",
         "/shop/web was deployed by joe (token ci, node1).",
         "/shop/web was scaled from 1 to 3 by joe (token ci, node1).",
         "/shop/web was deleted by joe (token ci, node1).",
-        "sent PATCH /v1/bramble/settings (allow-privileged): status 200.",
+        "Setting allow-privileged was changed by local user (node1).",
         "sent GET /v1/bramble/token: status 200.",
         "joe (token ci, node1) sent GET /v1/bramble/certificates: status 403.",
         "ann (127.0.0.1) sent an invalid password or token.",

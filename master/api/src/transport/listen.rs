@@ -510,6 +510,7 @@ mod tests {
             allow_origins: Vec::new(),
             artifacts: None,
             settings: serde_json::Value::Null,
+            recovery: <_>::default(),
             bind_paths: std::sync::Arc::new(|_, _| Box::pin(std::future::ready(Ok(())))),
             measured: std::sync::Arc::new(|| Box::pin(std::future::ready(<_>::default()))),
         }

@@ -16,6 +16,7 @@ use axum::body::Body;
 use bramble_core::command::{Command, UserChange};
 use bramble_core::model::DAY_MS;
 use bramble_core::model::{State, Time};
+use bramble_master::masters::LeaderRoute;
 use bramble_protocol::operations as op;
 use bramble_protocol::secret::Secret;
 use bramble_ui::{LoginError, LoginForm, LoginStage};
@@ -123,6 +124,11 @@ fn reject(
 pub(crate) fn login_form(call: &RequestContext, op: &op::UiLoginForm) -> Result<Reply, ApiError> {
     let next = op.next.as_deref().unwrap_or("/ui/");
     let stage = match stage(&call.shared, op.setup)? {
+        LoginStage::HasUsers
+            if *call.api().masters.leader_route().borrow() == LeaderRoute::NoLeader =>
+        {
+            LoginStage::NoLeader
+        }
         LoginStage::HasUsers if op.created => LoginStage::UserCreated,
         stage => stage,
     };
@@ -132,7 +138,7 @@ pub(crate) fn login_form(call: &RequestContext, op: &op::UiLoginForm) -> Result<
     ))
 }
 
-async fn fields(call: &RequestContext, body: Body) -> Result<Query, ApiError> {
+pub(super) async fn fields(call: &RequestContext, body: Body) -> Result<Query, ApiError> {
     let bytes = body::read(&call.headers, body).await?;
     Ok(Query::from_form(&String::from_utf8_lossy(&bytes)))
 }

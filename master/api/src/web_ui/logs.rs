@@ -22,7 +22,7 @@ pub(crate) fn logs(
     op: op::UiLogs,
     upgrade: Option<OnUpgrade>,
 ) -> Result<Typed<Empty>, ApiError> {
-    let op::UiLogs { app, instance, task, follow, tail, since, until, grep } = op;
+    let op::UiLogs { app, instance, task, follow, tail, since, until, grep, stderr } = op;
     let id = AppId::new(format!("/{app}"));
     app_logs::permit(call, &id)?;
     let handshake = Handshake::of(call, upgrade)?;
@@ -39,7 +39,7 @@ pub(crate) fn logs(
         container: None,
         ..only.clone()
     };
-    let options = op::QueryLogs { follow, tail, since, until, grep, ..<_>::default() };
+    let options = op::QueryLogs { follow, tail, since, until, grep, stderr, ..<_>::default() };
     let query = app_logs::parse_query(apps.iter().map(selector).collect(), options)?;
     let merge = LogMerge { apps, query, includes_exited: true, end: FollowEnd::Never };
     let store = call.api().store.clone();

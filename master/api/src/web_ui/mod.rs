@@ -4,6 +4,7 @@ mod live;
 mod login;
 mod logs;
 mod parts;
+pub(crate) mod recovery;
 mod shared;
 mod support;
 mod usage;
@@ -15,8 +16,8 @@ pub(crate) use login::{
 };
 pub(crate) use logs::logs;
 pub(crate) use parts::{
-    backup, backups, certificates, images, join, masters, os, os_log, usage_of_app, usage_of_node,
-    vendor_data, volumes, what_if,
+    backup, backups, certificates, drain, images, join, masters, os, os_log, protection, remedy,
+    usage_of_app, usage_of_node, vendor_data, volumes, what_if,
 };
 pub(crate) use shared::WebUi;
 pub(crate) use support::support_bundle;

@@ -10,7 +10,7 @@ use crate::transport::query::Query;
 use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::model::{AgentId, AppId, TokenRole};
-use bramble_protocol::native::NEVER_EXPIRES;
+use bramble_protocol::native::{NEVER_EXPIRES, ProjectSelector, Target};
 use bramble_protocol::operations as op;
 use bramble_protocol::usage::{Span, UsageStep};
 use bramble_ui::parts::{self, NodeSystem, UsageOf};
@@ -20,8 +20,40 @@ use qrcodegen::{QrCode, QrCodeEcc};
 use std::collections::BTreeMap;
 
 pub(crate) async fn what_if(call: &RequestContext, node: Option<&str>) -> Result<Reply, ApiError> {
-    let losses = native::losses(call, node).await?;
-    Ok(page(StatusCode::OK, parts::what_if(language(&call.headers), &losses)))
+    let (losses, key) = (native::losses(call, node).await?, key(call, "machines"));
+    Ok(page(
+        StatusCode::OK,
+        call.api().store.read(|state| parts::what_if(key.request(), state, &losses)),
+    ))
+}
+
+pub(crate) fn drain(call: &RequestContext, agent: &str) -> Result<Reply, ApiError> {
+    Ok(page(StatusCode::OK, parts::drain(language(&call.headers), &native::drain(call, agent)?)))
+}
+
+/// `steps` is the remedy of an error response.
+pub(crate) fn remedy(call: &RequestContext, steps: &str) -> Result<Reply, ApiError> {
+    let remedy = serde_json::from_str(steps)
+        .map_err(|error| ApiError::Argument(format!("steps: {error}")))?;
+    let key = key(call, "");
+    Ok(page(
+        StatusCode::OK,
+        call.api().store.read(|state| parts::remedy(key.request(), state, &remedy)),
+    ))
+}
+
+/// Renders the plan that protects an app or a project.
+pub(crate) async fn protection(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    let id = AppId::new(format!("/{name}"));
+    let target = if call.api().store.read(|state| state.apps.contains_key(&id)) {
+        Target::Apps([id].into())
+    } else {
+        Target::Project(Box::new(ProjectSelector { name: Some(name.into()), ..<_>::default() }))
+    };
+    let mut plan =
+        native::projects::protect(call, op::ProtectServices::new().dry_run(true), target).await?;
+    plan.warnings.extend(native::projects::uncopied_paths(&plan));
+    Ok(page(StatusCode::OK, parts::protection(language(&call.headers), &plan)))
 }
 
 pub(crate) async fn backups(call: &RequestContext) -> Result<Reply, ApiError> {

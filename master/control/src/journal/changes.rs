@@ -4,11 +4,25 @@ use super::Journal;
 use crate::store::{Published, Store};
 use bramble_core::event::Event;
 use bramble_core::model::{AppId, BACKUP_JOB, ExitReason, RollbackReason, State, Trigger};
-use bramble_protocol::journal::{Activity, Record};
+use bramble_protocol::journal::{Activity, Actor, Record};
+use std::collections::BTreeSet;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
+const REQUESTERS_MAX: usize = 256;
+
 impl Journal {
+    /// Names the user of the next record with this activity and node, or withdraws that with `None`.
+    pub fn attribute(&self, record: &Record, actor: Option<Actor>) {
+        let mut requesters = self.requesters.lock();
+        match actor {
+            Some(actor) => drop(requesters.insert(key_of(record), actor)),
+            None => drop(requesters.remove(&key_of(record))),
+        }
+        if requesters.len() > REQUESTERS_MAX {
+            requesters.pop_first();
+        }
+    }
     pub async fn record_changes(&self, store: &Store, mut changes: Receiver<Published>) {
         loop {
             match changes.recv().await {
@@ -16,7 +30,13 @@ impl Journal {
                     let records = store.read(|state| {
                         Vec::from_iter(events.iter().flat_map(|event| records_of(state, event)))
                     });
-                    records.into_iter().for_each(|record| self.record(record));
+                    for record in records {
+                        let actor = record
+                            .activity
+                            .is_about_node()
+                            .then(|| self.requesters.lock().remove(&key_of(&record)));
+                        self.record(Record { actor: actor.flatten(), ..record });
+                    }
                 }
                 Err(RecvError::Lagged(count)) => {
                     tracing::warn!(count, "the journal has missed changes")
@@ -27,7 +47,23 @@ impl Journal {
     }
 }
 
+fn key_of(record: &Record) -> (String, String) {
+    let subject = match &record.activity {
+        Activity::VolumeFailedOver { volume } => volume.clone(),
+        _ => record.node.clone().unwrap_or_default(),
+    };
+    (record.activity.kind(), subject)
+}
+
 fn records_of(state: &State, event: &Event) -> Vec<Record> {
+    if let Event::AgentReachable { agent_id, reachable: false } = event {
+        let apps = state.tasks_on(agent_id).filter(|(instance, _)| instance.owner.is_app());
+        let apps = BTreeSet::from_iter(apps.map(|(instance, _)| &instance.app_id));
+        let node = state.agent_name(agent_id);
+        let outages =
+            apps.into_iter().map(|id| Record::of(id, Activity::TaskUnreachable).on(&node));
+        return record_of(state, event).into_iter().chain(outages).collect();
+    }
     let Event::DeploymentFinished { deployment, .. } = event else {
         return Vec::from_iter(record_of(state, event));
     };

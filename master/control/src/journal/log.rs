@@ -30,7 +30,7 @@ impl Class {
     pub fn of(record: &Record) -> Self {
         match record {
             _ if record.activity.is_refusal() => Self::Refusals,
-            Record { actor: Some(_), .. } => Self::Audit,
+            Record { actor: Some(_), activity, .. } if !activity.is_about_node() => Self::Audit,
             Record { path: Some(path), .. } if path.as_str() != "/" => Self::Workloads,
             _ => Self::Cluster,
         }

@@ -48,6 +48,8 @@ pub struct Journal {
     /// Held while lines are saved, so that none is written twice.
     saving: Mutex<()>,
     changed: watch::Sender<()>,
+    /// Who has requested the changes that the state machine is about to report, by kind and subject.
+    requesters: Mutex<BTreeMap<(String, String), bramble_protocol::journal::Actor>>,
 }
 
 struct Contents {
@@ -129,6 +131,7 @@ impl Journal {
             }),
             saving: Mutex::default(),
             changed: watch::Sender::default(),
+            requesters: Mutex::default(),
         }
     }
 

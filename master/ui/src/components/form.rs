@@ -27,6 +27,8 @@ pub struct Input<'a> {
     pub required: bool,
     pub autofocus: bool,
     pub wide: bool,
+    pub whole: bool,
+    pub readonly: bool,
 }
 
 impl<'a> Input<'a> {
@@ -41,6 +43,10 @@ impl<'a> Input<'a> {
     /// A field for a number that is not negative.
     pub fn number(label: &'a str, name: &'a str) -> Self {
         Self { kind: "number", ..Self::new(label, name) }
+    }
+
+    pub fn count(label: &'a str, name: &'a str) -> Self {
+        Self { whole: true, ..Self::number(label, name) }
     }
 
     pub fn new_password(label: &'a str, name: &'a str) -> Self {
@@ -74,7 +80,7 @@ impl Render for Input<'_> {
                     input name=(self.name) type=[present(self.kind)] value=[present(self.value)]
                         placeholder=[present(self.placeholder)] autocomplete=[present(self.autocomplete)]
                         list=[present(self.list)] data-format=[present(self.format)] min=[is_number.then_some(0)]
-                        step=[is_number.then_some("any")] required[self.required] autofocus[self.autofocus]
+                        step=[(is_number && !self.whole).then_some("any")] readonly[self.readonly] required[self.required] autofocus[self.autofocus]
                         autocapitalize="off" spellcheck="false";
                 }
             }
@@ -117,7 +123,8 @@ pub fn field_error(message: Option<&str>) -> Markup {
 ///
 /// In the body and in a [`template`], `{name}` stands for the value of a field. In the body, `{+name}` is
 /// its value as a number and `{?name}` as a boolean; empty fields are omitted. The body `"{=name}"`
-/// sends a field's text as it is.
+/// sends a field's text as it is. `{*name}` is a list of its lines, and `{@name}` one of `NODE:PATH`. With
+/// `merge=true` in the route, an empty field is `null`.
 pub struct Form<'a> {
     pub title: &'a str,
     pub submit: &'a str,

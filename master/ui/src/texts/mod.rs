@@ -31,6 +31,7 @@ mod jobs;
 mod layout;
 mod problems;
 mod projects;
+mod remedies;
 mod storage;
 mod system;
 mod time;

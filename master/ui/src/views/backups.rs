@@ -23,6 +23,8 @@ pub(super) fn view(context: &Context<'_>) -> Markup {
     let paused = backups.settings.paused;
     let items = html! {
         (opener("backups", "", t.edit(), &values(&backups.settings)))
+        (opener("backup-contents", "", t.backup_contents(), &contents(&backups.settings)))
+        (Action::new(t.verify_backups(), op::VerifyBackups::new()).item())
         (Action::new(if paused { t.resume() } else { t.disable() }, op::ChangeBackupSchedule::new()).body(&json!({"paused": !paused})).item())
         (Action::delete(t.delete(), op::RemoveBackupSchedule::new(), t.scheduled_backups(), t.confirm_unschedule()).item())
     };
@@ -30,7 +32,7 @@ pub(super) fn view(context: &Context<'_>) -> Markup {
         (super::stored_backups::button(t))
             (Action::new(t.run_now(), op::RequestBackup::new()).enabled_if(backups.request.is_none()).button())
         (menu(&t.actions_for(t.scheduled_backups()), items))
-        (dialog(t, false))
+        (dialog(t, false)) (contents_dialog(t))
     } };
     section(t.scheduled_backups(), controls, status(t, backups))
 }
@@ -45,7 +47,7 @@ fn status(t: Language, backups: &BackupSchedule) -> Markup {
                 _ if backups.request.is_some() => (state(Tone::Busy, t.running())),
                 Some(failure) => { (state(Tone::Bad, t.failed())) small.line { (failure.message) } }
                 None if settings.paused => (state(Tone::Off, t.disabled())),
-                None => code { (settings.schedule.to_text(None, None)) },
+                None => { code { (settings.schedule.to_text(None, None)) } " " (if settings.schedule.zone.is_empty() { "UTC" } else { &settings.schedule.zone }) },
             } },
         ),
         (t.last_backup(), backups.last_success.map_or_else(|| html! { (t.never()) }, time::ago)),
@@ -63,6 +65,26 @@ fn values(settings: &BackupSettings) -> Value {
         "schedule": schedule.to_text(None, None), "timeZone": schedule.zone,
         "plainVolumes": options.plain_volumes.unwrap_or(PlainVolumeCopy::Pause),
         "daily": keep.daily, "weekly": keep.weekly, "monthly": keep.monthly,
+    })
+}
+
+fn contents(BackupSettings { options, .. }: &BackupSettings) -> Value {
+    let directories = Vec::from_iter(
+        options.host_directories.iter().map(|it| format!("{}:{}", it.node, it.path)),
+    );
+    json!({"hostDirectories": directories.join("\n"), "exclude": Vec::from_iter(options.exclude.iter().cloned()).join("\n")})
+}
+
+fn contents_dialog(t: Language) -> Markup {
+    let body = json!({"hostDirectories": "{@hostDirectories}", "exclude": "{*exclude}"});
+    let list =
+        |label, name| Input { kind: "textarea", hint: t.one_per_line(), ..Input::new(label, name) };
+    let form = Form {
+        submit: t.save(),
+        ..Form::new(t.backup_contents(), op::ChangeBackupSchedule::new(), body)
+    };
+    form.dialog(t, "backup-contents", html! {
+        (list(t.host_directories(), "hostDirectories").example("pi-1:/srv/media")) (list(t.excluded(), "exclude"))
     })
 }
 
@@ -93,9 +115,9 @@ fn dialog(t: Language, is_new: bool) -> Markup {
         }
         (Select { label: t.plain_volumes(), name: "plainVolumes", options: &copies })
         div.row.fields {
-            (Input::number(t.keep_daily(), "daily").example(&daily))
-            (Input::number(t.keep_weekly(), "weekly").example(&weekly))
-            (Input::number(t.keep_monthly(), "monthly").example(&monthly))
+            (Input::count(t.keep_daily(), "daily").example(&daily))
+            (Input::count(t.keep_weekly(), "weekly").example(&weekly))
+            (Input::count(t.keep_monthly(), "monthly").example(&monthly))
         }
         details { summary { (t.other_repositories()) } div.stack {
             (text(t.ssh_key(), "sshKey")) (text(t.known_hosts(), "knownHosts"))

@@ -15,6 +15,13 @@ pub(crate) fn view(context: &Context<'_>) -> View {
     ];
     let filters = html! {
         input type="search" name="user" value=(request.get("user")) placeholder=(t.username()) aria-label=(t.username());
+        select name="node" aria-label=(t.node()) {
+            option value="" { (t.every_node()) }
+            @for agent in context.nodes() { option selected[request.get("node") == agent.name] { (agent.name) } }
+        }
+        @for (name, label) in [("since", t.logs_since()), ("until", t.logs_until())] {
+            input type="datetime-local" name=(name) value=(request.get(name)) aria-label=(label) title=(label);
+        }
         select name="severity" aria-label=(t.severity()) {
             @for (value, label) in severities { option value=(value) selected[request.get("severity") == value] { (label) } }
         }

@@ -1,6 +1,7 @@
 //! Mesos frameworks with their tasks, and the shares of roles.
 
 use crate::components::{Action, Header, Table, Tone, badge, empty, menu, paginate, section, time};
+use crate::components::{Form, Input, opener, template};
 use crate::context::{Context, View};
 use crate::reasons::untranslated;
 use crate::{format, links};
@@ -8,6 +9,7 @@ use bramble_core::model::{BYTES_PER_MIB, FrameworkId, MesosState, Role};
 use bramble_protocol::native::FrameworkView;
 use bramble_protocol::operations as op;
 use maud::{Markup, html};
+use serde_json::json;
 
 fn memory(mib: f64) -> String {
     format::size((mib * BYTES_PER_MIB as f64) as u64)
@@ -76,7 +78,9 @@ fn roles(context: &Context<'_>) -> Markup {
         t.cpu_reserved(),
         t.memory_reserved(),
         t.quota(),
+        "",
     ]);
+    let is_admin = context.request.may(Role::Admin, "/");
     for role in context.snapshot.roles {
         let limits = [
             role.quota.cpus.map(|cpus| format!("{cpus} {}", t.cores_unit())),
@@ -94,10 +98,27 @@ fn roles(context: &Context<'_>) -> Markup {
                 html! { (format::number(role.used.cpus)) },
                 html! { (memory(role.used.mem)) },
                 html! { @if limits.is_empty() { "–" } (limits.join(", ")) },
+                html! { @if is_admin {
+                    (opener("share", "button", t.edit(), &json!({"role": role.name, "weight": role.weight, "cpus": role.quota.cpus,
+                        "mem": role.quota.mem, "disk": role.quota.disk, "gpus": role.quota.gpus, "mounts": role.mounts.join("\n")})))
+                } },
             ],
         );
     }
-    table.finish(t)
+    let body = json!({"weight": "{+weight}", "mounts": "{*mounts}",
+        "quota": {"cpus": "{+cpus}", "mem": "{+mem}", "disk": "{+disk}", "gpus": "{+gpus}"}});
+    let form = Form {
+        submit: t.save(),
+        ..Form::new(t.change_role(), template(op::PutRole::new("{role}")), body)
+    };
+    let disk = format!("{} (MiB)", t.disk());
+    let fields = html! {
+        div.row.fields { (Input::required(t.role(), "role")) (Input::number(t.weight(), "weight").example("1")) }
+        div.row.fields { (Input::number(t.cpu_cores(), "cpus")) (Input::number(t.memory_mib(), "mem")) }
+        div.row.fields { (Input::number(&disk, "disk")) (Input::count("GPU", "gpus")) }
+        input type="hidden" name="mounts";
+    };
+    html! { (table.finish(t)) @if is_admin { (form.dialog(t, "share", fields)) } }
 }
 
 pub(crate) fn one(context: &Context<'_>, id: &str) -> Option<View> {

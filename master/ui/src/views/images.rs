@@ -3,6 +3,8 @@
 use crate::components::{Action, Header, Table, empty, icon, menu, part, section};
 use crate::context::{Context, Request, View};
 use crate::format;
+use crate::texts::Language;
+use bramble_core::model::App;
 use bramble_core::model::Role;
 use bramble_protocol::native::{ImageView, PullPolicy};
 use bramble_protocol::operations as op;
@@ -61,14 +63,7 @@ fn updates(context: &Context<'_>) -> Markup {
         .body(&json!({"images": tags, "policy": PullPolicy::Check}));
     let mut table = Table::new(&[t.app(), t.image(), ""]);
     for app in apps().filter(|app| state.has_newer_image(app)) {
-        let consequence = if app.may_migrate_data() {
-            t.confirm_update_with_data()
-        } else {
-            t.confirm_update_image()
-        };
-        let update =
-            Action::new(t.update_image(), op::UpdateAppImages::new(app.id.as_str()).pull(true))
-                .confirm(app.id.as_str(), consequence);
+        let update = update(t, app);
         table.row(
             app.id.as_str(),
             [
@@ -120,4 +115,14 @@ pub(crate) fn list(
         );
     }
     if table.is_empty() { empty(t.no_images(), "", html! {}) } else { table.finish(t) }
+}
+
+pub(super) fn update(t: Language, app: &App) -> Action<'static> {
+    let consequence = if app.may_migrate_data() {
+        t.confirm_update_with_data()
+    } else {
+        t.confirm_update_image()
+    };
+    Action::new(t.update_image(), op::UpdateAppImages::new(app.id.as_str()).pull(true))
+        .confirm(app.id.as_str(), consequence)
 }

@@ -2,16 +2,18 @@
 
 use super::jobs;
 use crate::components::{
-    self, Header, Input, Table, badge, empty, facts, log_viewer, menu, section, tabs, time,
+    self, Form, Header, Input, Table, badge, empty, facts, log_viewer, menu, opener, section, tabs,
+    time,
 };
 use crate::context::{Context, View};
 use crate::{format, links, reasons};
 use bramble_core::condition;
 use bramble_core::model::{Cause, InstanceId, JobName, JobRecord, Time, Trigger};
 use bramble_core::scheduler::run_pending_reason;
-use bramble_protocol::chronos::JobView;
+use bramble_protocol::chronos::{basis, editable};
 use bramble_protocol::operations as op;
 use maud::{Markup, html};
+use serde_json::Value;
 use std::cmp::Reverse;
 
 pub(crate) fn view(context: &Context<'_>, name: &JobName) -> Option<View> {
@@ -24,14 +26,13 @@ pub(crate) fn view(context: &Context<'_>, name: &JobName) -> Option<View> {
         subtitle: html! { (job.description) },
         actions: html! { @if jobs::may_change(context, record) {
             (jobs::run_now(t, record).primary())
+            @if is_editable(record) {
+                (opener("job", "button", t.edit(), &jobs::values(record))) (jobs::dialog(t, Some(record)))
+            }
             (menu(t.more_actions(), jobs::actions(context, record)))
         } },
     };
-    let is_child = |other: &&JobRecord| {
-        matches!(&other.job.trigger,
-        Trigger::Parents(parents) if parents.contains(name))
-    };
-    let children = context.state.jobs.values().map(|record| &**record).filter(is_child);
+    let children = context.state.dependents_of(name);
     Some(View::new(
         name.as_str(),
         html! {
@@ -50,26 +51,26 @@ pub(crate) fn view(context: &Context<'_>, name: &JobName) -> Option<View> {
     ))
 }
 
-/// Renders the job's JSON, which is editable with the permission.
+fn is_editable(record: &JobRecord) -> bool {
+    record.job.trigger != Trigger::Single && record.job.name.service().is_none()
+}
+
+/// Renders the job's JSON, with a dialog for the fields that its form lacks.
 fn definition(context: &Context<'_>, record: &JobRecord) -> Markup {
     let t = context.t;
-    let json =
-        format::json(&serde_json::to_string_pretty(&JobView::of(record)).unwrap_or_default());
+    let json = format::json(&serde_json::to_string_pretty(&editable(record)).unwrap_or_default());
     html! {
         @if let Some(editor) = jobs::project_editor(record) {
             p { a.button href=(editor) { (t.edit_project()) } }
-        } @else if record.job.trigger == Trigger::Single || !jobs::may_change(context, record) {
-            pre.card tabindex="0" { (json) }
         } @else {
-            @let route = op::Route::from(op::PutJob::new(record.job.name.as_str()));
-            form.card.pad.stack.code data-method=(route.method()) data-path=(route.uri) data-body=r#""{=definition}""# {
-                (Input {
-                    kind: "textarea",
-                    value: &json,
-                    ..Input::required(t.definition(), "definition")
-                })
-                div.row.end { button.button { (t.save()) } }
-            }
+            pre.card tabindex="0" { (json) }
+        }
+        @if is_editable(record) && jobs::may_change(context, record) {
+            @let route = op::PutJob::new(record.job.name.as_str()).basis(Some(&basis(record)));
+            p { (opener("job-json", "button", t.edit_json(), &Value::Null)) }
+            (Form { submit: t.save(), ..Form::new(t.edit_json(), route, "{=definition}".into()) }.dialog(t, "job-json", html! {
+                div.code { (Input { kind: "textarea", value: &json, ..Input::required(t.definition(), "definition") }) }
+            }))
         }
     }
 }
@@ -78,8 +79,10 @@ fn runs(context: &Context<'_>, record: &JobRecord) -> Markup {
     let (t, request, snapshot) = (context.t, context.request, context.snapshot);
     let mut active = context.state.runs_of(&record.job.name);
     active.sort_by_key(|instance| Reverse(instance.owner.run().map(|run| run.due)));
-    let started =
-        active.iter().filter(|instance| instance.incarnation > 0).map(|instance| &instance.id);
+    let started = active
+        .iter()
+        .filter(|instance| instance.task.is_some() || instance.incarnation > 1)
+        .map(|instance| &instance.id);
     let with_output: Vec<&InstanceId> = started
         .chain(
             record.runs.iter().rev().filter(|run| run.last.is_some()).map(|run| &run.instance_id),

@@ -7,9 +7,9 @@ use crate::components::{
 };
 use crate::context::{Context, View};
 use crate::texts::Language;
-use crate::{format, links};
+use crate::{format, links, remedies};
 use bramble_core::model::{JobRecord, Outcome, Role, Rule, Trigger};
-use bramble_protocol::chronos::schedule;
+use bramble_protocol::chronos::{basis, schedule};
 use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::{Value, json};
@@ -52,7 +52,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
     let actions = html! {
         @if !jobs.is_empty() || !query.is_empty() { (search(request, t.search_jobs(), html! {})) }
         @if request.may(Role::Operate, "/") {
-            (opener("job", "button primary", t.create_job(), &Value::Null)) (create_dialog(t))
+            (opener("job", "button primary", t.create_job(), &Value::Null)) (dialog(t, None))
         }
     };
     View::new(
@@ -90,7 +90,13 @@ pub(super) fn actions(context: &Context<'_>, record: &JobRecord) -> Markup {
     let t = context.t;
     let job = &record.job;
     let editor = project_editor(record)
-        .unwrap_or_else(|| format!("{}?tab=configuration", links::job_url(job.name.as_str())));
+        .unwrap_or_else(|| remedies::dialog_url(links::job_url(job.name.as_str()), "job"));
+    let dependents =
+        Vec::from_iter(context.state.dependents_of(&job.name).map(|it| it.job.name.as_str()));
+    let mut consequence = t.confirm_remove_job().to_string();
+    if !dependents.is_empty() {
+        consequence += &format!("\n{}", t.confirm_remove_parent(dependents.join(", ")));
+    }
     html! {
         @if context.state.has_run(&job.name) {
             (Action::delete(t.stop_runs(), op::StopRuns::new(job.name.as_str()), job.name.as_str(),
@@ -101,7 +107,7 @@ pub(super) fn actions(context: &Context<'_>, record: &JobRecord) -> Markup {
             (Action::new(if job.disabled { t.enable() } else { t.disable() }, op::ChangeJob::new(job.name.as_str()))
                 .body(&json!({"disabled": !job.disabled})).item())
         }
-        (Action::delete(t.delete(), op::RemoveJob::new(job.name.as_str()), job.name.as_str(), t.confirm_remove_job()).then("/ui/jobs")
+        (Action::delete(t.delete(), op::RemoveJob::new(job.name.as_str()), job.name.as_str(), &consequence).then("/ui/jobs")
             .item())
     }
 }
@@ -168,26 +174,56 @@ pub(super) fn command(record: &JobRecord) -> String {
     parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
-/// The common fields of a job. The job's page edits the others.
-fn create_dialog(t: Language) -> Markup {
+/// Returns the values with which [`dialog`] edits a job.
+pub(super) fn values(record: &JobRecord) -> Value {
+    let job = &record.job;
+    let (zone, parents) = match &job.trigger {
+        Trigger::Schedule(timing) => (timing.zone.as_str(), Vec::new()),
+        Trigger::Parents(parents) => ("", parents.iter().map(|parent| parent.as_str()).collect()),
+        Trigger::Request | Trigger::Single => ("", Vec::new()),
+    };
+    let resources = job.app.resources;
+    json!({
+        "name": job.name, "image": format::image(&job.app), "command": job.command, "schedule": schedule(record),
+        "scheduleTimeZone": zone, "parents": parents.join(", "), "retries": job.retries,
+        "cpus": resources.cpus_milli as f64 / 1000.0, "mem": resources.mem_bytes >> 20,
+    })
+}
+
+/// Creates a job, or changes these fields of one and keeps the others.
+pub(super) fn dialog(t: Language, edited: Option<&JobRecord>) -> Markup {
     let body = json!({
         "name": "{name}", "command": "{command}", "schedule": "{schedule}",
-            "scheduleTimeZone": "{zone}",
+            "scheduleTimeZone": "{scheduleTimeZone}",
         "parents": "{parents}", "cpus": "{+cpus}", "mem": "{+mem}", "retries": "{+retries}",
             "container": {"image": "{image}"},
     });
-    Form {
-        submit: t.create(),
-        ..Form::new(t.create_job(), template(op::PutJob::new("{name}").create(true)), body)
-    }.dialog(t, "job", html! {
+    let form = match edited {
+        None => Form {
+            submit: t.create(),
+            ..Form::new(t.create_job(), template(op::PutJob::new("{name}").create(true)), body)
+        },
+        Some(record) => {
+            let name = record.job.name.as_str();
+            Form {
+                submit: t.save(),
+                ..Form::new(
+                    name,
+                    op::PutJob::new(name).merge(true).basis(Some(&basis(record))),
+                    body,
+                )
+            }
+        }
+    };
+    form.dialog(t, "job", html! {
         div.row.fields {
-            (Input::required(t.name(), "name").example("backup"))
+            (Input { readonly: edited.is_some(), ..Input::required(t.name(), "name").example("backup") })
             (Input::new(t.image(), "image").example("debian:12"))
         }
         (Input::new(t.command(), "command"))
         div.row.fields {
             (Input { list: "schedules", ..Input::new(t.schedule(), "schedule").example("0 3 * * *") })
-            (Input::new(t.time_zone(), "zone").example("Europe/Berlin"))
+            (Input::new(t.time_zone(), "scheduleTimeZone").example("Europe/Berlin"))
         }
         datalist #schedules { @for example in ["0 3 * * *", "*/15 * * * *", "0 9 * * MON-FRI",
             "@monthly"] {
@@ -197,7 +233,7 @@ fn create_dialog(t: Language) -> Markup {
         div.row.fields {
             (Input::number(t.cpu_cores(), "cpus").example("0.1"))
             (Input::number(t.memory_mib(), "mem").example("128"))
-            (Input::number(t.retries(), "retries").example("2"))
+            (Input::count(t.retries(), "retries").example("2"))
         }
     })
 }

@@ -26,7 +26,10 @@ pub(crate) fn view(context: &Context<'_>, id: &AgentId) -> Option<View> {
         title: &agent.name,
         parents: vec![(t.nodes(), "/ui/machines".into())],
         badges: html! { (nodes::status(context, agent)) (nodes::role(context, agent)) },
-        actions: menu(t.more_actions(), nodes::actions(context, agent)),
+        actions: html! {
+            @if !agent.reachable && context.request.may(Role::Admin, "/") { (super::node_loss::replace_button(context, agent)) }
+            (menu(t.more_actions(), nodes::actions(context, agent)))
+        },
         ..Header::default()
     };
     Some(View::new(
@@ -34,6 +37,9 @@ pub(crate) fn view(context: &Context<'_>, id: &AgentId) -> Option<View> {
         html! {
             div.stack { (header) (hardware(context, agent)) }
             @if !alerts.is_empty() { (alerts::list(context, &alerts)) }
+            @if context.state.is_draining(id) {
+                (part(&op::Route::from(op::UiDrain::new(id.as_str())).uri, load.tasks as u64, html! {}))
+            }
             div.grid {
                 div.card.pad { (load.cpu.gauge(t, t.cpu())) }
                 div.card.pad { (load.memory.gauge(t, t.memory())) }

@@ -1,10 +1,12 @@
 //! The dialogs that show what the loss of a node would cost, and that replace a lost one.
 
 use crate::components::{Form, Select, Tone, badge, dialog, opener, part_on_request};
-use crate::context::Context;
+use crate::context::{Context, Request};
+use crate::remedies;
 use crate::texts::Language;
-use bramble_core::model::Agent;
-use bramble_protocol::native::{AppFate, CopyKind, NodeLossView};
+use bramble_core::model::{Agent, AgentId, State};
+use bramble_core::remedy::Remedy;
+use bramble_protocol::native::{AppFate, CopyKind, DrainView, NodeLossView};
 use bramble_protocol::operations::{self as op, Operation};
 use maud::{Markup, html};
 use serde_json::{Value, json};
@@ -48,25 +50,38 @@ pub(super) fn replace_button(context: &Context<'_>, lost: &Agent) -> Markup {
     html! { (opener(&id, "button", t.replace_node(), &Value::Null)) (form.dialog(t, &id, fields)) }
 }
 
-fn line(badge: Markup, text: &str, remedy: Option<&String>) -> Markup {
-    html! { p { (badge) " " span lang="en" { (text) @if let Some(remedy) = remedy { small.line { (remedy) } } } } }
-}
-
-pub fn what_if(t: Language, losses: &[NodeLossView]) -> String {
+pub fn what_if(request: Request<'_>, state: &State, losses: &[NodeLossView]) -> String {
+    let t = request.language;
+    let line = |badge: Markup, text: &str, remedy: &Remedy| {
+        html! { p { (badge) " " span lang="en" { (text) } small.line { (remedies::steps(request, state, remedy)) } } }
+    };
+    // It is too late to protect the data of a node that is lost already.
+    let is_up = |loss: &NodeLossView| state.is_reachable(&AgentId::new(&loss.id));
+    let nothing = &Remedy::default();
     let markup = html! {
         div.stack { @for loss in losses {
             h3 { (loss.node) }
             @let quorum = if loss.quorum_holds { badge(Tone::Ok, t.quorum_holds()) } else { badge(Tone::Bad, t.quorum_is_lost()) };
-            (line(quorum, "", loss.quorum_remedy.as_ref()))
+            (line(quorum, loss.quorum_remedy.as_deref().unwrap_or_default(), nothing))
             @for app in &loss.apps {
                 @let fate = if app.outcome == AppFate::Down { badge(Tone::Bad, t.stays_down()) } else { badge(Tone::Ok, t.survives()) };
-                (line(fate, &format!("{} {}", app.app, app.message), app.remedy.as_ref()))
+                (line(fate, &format!("{} {}", app.app, app.message), if is_up(loss) { &app.steps } else { nothing }))
             }
             @for data in &loss.data {
                 @let copy = if data.copy == CopyKind::None { badge(Tone::Bad, t.has_no_copy()) } else { badge(Tone::Ok, t.has_copy()) };
-                (line(copy, &format!("{} {}", data.item, data.message), data.remedy.as_ref()))
+                (line(copy, &format!("{} {}", data.item, data.message), if is_up(loss) { &data.steps } else { nothing }))
             }
         } }
     };
     markup.into_string()
+}
+
+/// Says what keeps a node from being drained.
+pub fn drain(t: Language, drain: &DrainView) -> String {
+    let markup = html! { ul.card.list {
+        @for task in &drain.tasks { li { b { (task.app) } " " span lang="en" { (task.message) } } }
+        @for volume in &drain.blocked_volumes { li { b { (volume.name) } " " span lang="en" { (volume.message) } } }
+        @for name in drain.volumes.iter().chain(&drain.images) { li { b { (name) } " " (t.moving()) } }
+    } };
+    if drain.state == "draining" { markup.into_string() } else { String::new() }
 }

@@ -202,5 +202,8 @@ pub(super) fn actions(context: &Context<'_>, agent: &Agent) -> Markup {
         }
         (Action::delete(t.remove_node(), op::RemoveNode::new(id), name,
             t.confirm_remove_node()).then("/ui/machines").item())
+        @if !agent.reachable {
+            (Action::delete(t.force_remove(), op::RemoveNode::new(id).force(true), name, t.confirm_force_node()).then("/ui/machines").item())
+        }
     } }
 }

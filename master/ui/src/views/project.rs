@@ -83,9 +83,10 @@ fn actions(context: &Context<'_>, Project { id, services, jobs, .. }: &Project<'
         .iter()
         .map(|health| health.record)
         .partition(|record| record.app.instances == 0 && !record.scaled_to_zero);
+    let selector = ProjectSelector { name: Some(id.to_string()), ..ProjectSelector::default() };
+    let target = Target::Project(Box::new(selector));
     let control = |label, action| {
-        let selector = ProjectSelector { name: Some(id.to_string()), ..ProjectSelector::default() };
-        let request = ControlRequest { target: Target::Project(Box::new(selector)), action };
+        let request = ControlRequest { target: target.clone(), action };
         Action::new(label, op::ControlServices::new()).body(&json!(request))
     };
 
@@ -107,7 +108,8 @@ fn actions(context: &Context<'_>, Project { id, services, jobs, .. }: &Project<'
         }
         @if !running.is_empty() { (update.button()) }
         a.button.primary href={ "/ui/compose/" (id) } { (t.edit()) }
-        (menu(t.more_actions(), removal.then("/ui/apps").item()))
+        (menu(t.more_actions(), html! { @if !services.is_empty() { (super::protection::item(t)) } (removal.then("/ui/apps").item()) }))
+        (super::protection::dialog(t, id, &target))
     }
 }
 

@@ -75,7 +75,7 @@ pub(super) fn nodes(context: &Context<'_>) -> Markup {
     let route = template(op::ChangeSettings::new().node(Some("{node}")));
     let form = Form { submit: t.save(), ..Form::new(t.node_settings(), route, body(&all)) };
     let fields = html! {
-        input type="hidden" name="node";
+        (Input { readonly: true, ..Input::new(t.node(), "node").example(t.every_node()) })
         p.muted { (t.node_settings_hint()) }
         @for setting in all { (field(setting, if setting.name == API_PORT.name { t.api_port_hint() } else { "" })) }
     };

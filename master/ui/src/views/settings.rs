@@ -24,8 +24,9 @@ pub(crate) fn view(context: &Context<'_>) -> View {
                 actions: html! { @if is_admin { a.button href="/ui/support-bundle" download { (t.support_bundle()) } } },
                 ..Header::default()
             })
+            @if is_admin { (super::grants::restored(context)) }
             @if let Some((name, _)) = request.user { (account(context, name)) }
-            @if is_admin { (users(context)) }
+            @if is_admin { (users(context)) (super::grants::view(context)) }
             @if is_admin { (super::registries::view(context)) }
             @if is_admin { (setting_tables::cluster(context)) (setting_tables::nodes(context)) }
             (section(t.masters(), html! {},
@@ -36,7 +37,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
             }
             @if is_admin { (super::backups::view(context)) }
             @if is_admin { (section(t.backup(), html! {}, html! {
-                form.card.pad.stack method="post" action="/ui/backup" data-download {
+                form.card.pad.stack method="post" action="/ui/backup" data-download="bramble.backup" {
                     p.muted { (t.backup_hint()) }
                     div.row.fields {
                         (Input::new_password(t.passphrase(),
@@ -73,7 +74,7 @@ fn account(context: &Context<'_>, name: &str) -> Markup {
             (Input { required: true, ..current }) (Input::new_password(t.new_password(), "password"))
         }))
         (token.dialog(t, "token", html! {
-            (Input::required(t.name(), "token").example("ci")) (Input::number(t.days(), "days").example("90"))
+            (Input::required(t.name(), "token").example("ci")) (Input::count(t.days(), "days").example("90"))
             (checkbox(t.never_expires(), "permanent"))
             (Input { hint: t.token_hint(), ..current })
         }))

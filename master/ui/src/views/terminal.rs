@@ -47,7 +47,9 @@ pub(crate) fn view(context: &Context<'_>, task: &str) -> View {
                 button.button type="button" data-text=(links::encode(text)) { (label) }
             }
         }
-        p #terminal-state role="status" data-ended=(t.terminal_ended()) data-lost=(t.terminal_lost()) {}
+        p #terminal-state role="status" data-ended=(t.terminal_ended()) data-lost=(t.terminal_lost()) {
+            @if instance.and_then(|it| it.task.as_ref()).is_none_or(|own| own.id.as_str() != task) { (t.task_is_gone()) }
+        }
     };
     View { title: t.terminal().into(), content, script: Some(SCRIPT) }
 }

@@ -2,12 +2,14 @@
 
 use super::volumes;
 use crate::components::{
-    Action, Form, Header, Select, Table, badge, checkbox, empty, facts, icon, menu, opener, part,
-    section, time,
+    Action, Form, Header, Input, Select, Table, badge, checkbox, empty, facts, icon, menu, opener,
+    part, section, time,
 };
 use crate::context::{Context, View};
 use crate::reasons::untranslated;
-use crate::{format, links};
+use crate::texts::Language;
+use crate::{alerts, format, links};
+use bramble_core::alerts::AlertSubject;
 use bramble_core::model::AgentId;
 use bramble_protocol::native::{OperationView, VolumeView};
 use bramble_protocol::operations as op;
@@ -25,6 +27,7 @@ pub(crate) fn view(context: &Context<'_>, name: &str) -> Option<View> {
         parents: vec![(t.volumes(), "/ui/volumes".into())],
         badges: badge(tone, label),
         actions: html! {
+            @if may_change { (replication_dialog(context.t, volume)) }
             @if may_change && !volume.host.is_empty() { (relocation(context, volume)) }
             (menu(t.more_actions(), volumes::actions(request, volume)))
         },
@@ -36,7 +39,10 @@ pub(crate) fn view(context: &Context<'_>, name: &str) -> Option<View> {
     let blocked = replication
         .filter(|replication| replication.failover_after_seconds.is_some())
         .and_then(|replication| replication.failover_blocked.as_ref());
-    let problems: Vec<&String> = volume.problems.iter().chain(failure).chain(blocked).collect();
+    let mut alerts = alerts::all(context);
+    alerts.retain(|alert| matches!(&alert.subject, AlertSubject::Volume(name) if name == volumes::name(volume)));
+    let mut problems: Vec<&String> = volume.problems.iter().chain(failure).chain(blocked).collect();
+    problems.retain(|problem| alerts.iter().all(|alert| !problem.contains(&alert.what)));
     Some(View::new(
         volumes::name(volume),
         html! {
@@ -54,6 +60,7 @@ pub(crate) fn view(context: &Context<'_>, name: &str) -> Option<View> {
                         |seconds| t.automatic_after(t.duration(seconds * 1000))))
                 } }),
             ])) }
+            @if !alerts.is_empty() { (alerts::list(context, &alerts)) }
             @if !problems.is_empty() { div.card.pad.alert.warn {
                 (icon("warn")) div {
                     h2 { (t.attention()) }
@@ -67,6 +74,31 @@ pub(crate) fn view(context: &Context<'_>, name: &str) -> Option<View> {
             (snapshots(context, volume, may_change))
         },
     ))
+}
+
+/// An empty field keeps its value.
+fn replication_dialog(t: Language, volume: &VolumeView) -> Markup {
+    let body = json!({"copies": "{+copies}", "size": "{size}", "interval": "{interval}", "failover": "{failover}",
+        "failoverAfter": "{failover_after}"});
+    let current = volume.replication.as_ref();
+    let is_automatic = current.is_some_and(|it| it.failover_after_seconds.is_some());
+    let values = json!({"copies": current.map_or(2, |it| it.copies), "failover": if is_automatic { "auto" } else { "manual" }});
+    let title = format!("{}: {}", t.replication(), volumes::name(volume));
+    let form =
+        Form { submit: t.save(), ..Form::new(&title, op::ChangeVolume::new(&volume.id), body) };
+    let fields = html! {
+        div.row.fields {
+            (Input { required: true, ..Input::count(t.copies(), "copies") })
+            (Select { label: t.failover(), name: "failover", options: &[("manual", t.manual()), ("auto", t.automatic())] })
+        }
+        div.row.fields {
+            (Input::new(t.size(), "size").example("2G"))
+            (Input::new(t.interval(), "interval").example("5m"))
+            (Input::new(t.failover_delay(), "failover_after").example("2m"))
+        }
+        @if current.is_none() { small { (t.apps_paused()) } }
+    };
+    html! { (opener("replication", "button", t.change_replication(), &values)) (form.dialog(t, "replication", fields)) }
 }
 
 /// The buttons and dialogs for a move and a failover.
@@ -196,7 +228,7 @@ fn snapshots(context: &Context<'_>, volume: &VolumeView, may_change: bool) -> Ma
     };
     let hint = html! { @if volume.replication.is_none() {
         p.muted { (t.snapshots_hint()) }
-        code { "bramble volume update " (name) " --size 2G --copies 2" }
+        @if may_change { (opener("replication", "button", t.change_replication(), &json!({"copies": 1}))) }
     } };
     section(
         t.snapshots(),

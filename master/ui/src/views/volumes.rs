@@ -37,6 +37,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
                 actions,
                 ..Header::default()
             })
+            @if request.may(Role::Admin, "/") { (super::waiting_data::view(context)) }
             (part("/ui/part/volumes", revision.finish(), list(request, volumes)))
         },
     )
@@ -121,6 +122,10 @@ pub(super) fn actions(request: Request<'_>, volume: &VolumeView) -> Markup {
         }
         @if matches!(volume.state, VolumeState::Kept | VolumeState::LeftOver) {
             (Action::delete(t.delete(), op::RemoveVolume::new(&volume.id), name, t.confirm_remove_volume())
+                .then("/ui/volumes").item())
+        }
+        @if volume.state != VolumeState::GivenUp && !volume.problems.is_empty() {
+            (Action::delete(t.force_remove(), op::RemoveVolume::new(&volume.id).force(true), name, t.confirm_force_volume())
                 .then("/ui/volumes").item())
         }
     } }

@@ -77,6 +77,14 @@ def instances(page: Page) -> Locator:
     return page.locator("section[data-key=Instances] tbody tr")
 
 
+def log_in(page: Page, url: str) -> Page:
+    page.goto(f"{url}/ui/login")
+    fill(page, {"Username": "ann", "Password": "ann-password"})
+    button(page, "Log in").click()
+    page.locator("#nav").wait_for(state="attached")
+    return page
+
+
 def go(page: Page, section: str) -> None:
     page.locator("#nav").get_by_role("link", name=section).click()
     expect(title(page)).to_have_text(section)

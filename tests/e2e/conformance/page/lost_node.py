@@ -2,7 +2,7 @@
 
 import sys
 
-from browser import browser, button, fill, go, link, watched
+from browser import browser, button, confirm, fill, go, link, watched
 from playwright.sync_api import expect
 
 COMPOSE = "services: {db: {image: app, volumes: ['data:/d']}}\nvolumes: {data: {}}\n"
@@ -22,6 +22,14 @@ def main() -> None:
         button(dialog, "Replace").click()
         expect(page.locator("tbody tr")).to_have_count(1)
         expect(page.get_by_text("agent1 was replaced, but apps still wait for data")).to_be_visible()
+        page.locator("#notice").click()
+        page.goto(f"{sys.argv[1]}/ui/alerts")
+        link(page, "Start without data").click()
+        confirm(page, "as if they were new")
+        expect(page.locator("#notice")).to_have_text("Done.")
+        page.goto(f"{sys.argv[1]}/ui/apps/db?tab=events")
+        expect(page.locator("ol.events")).to_contain_text("lost contact with its task on agent1")
+        expect(page.locator("ol.events")).to_contain_text("was given up by ann")
 
         go(page, "Apps")
         link(page, "Create app").click()

@@ -123,6 +123,8 @@ fn a_service_that_waits_for_its_dependency_does_not_return_to_its_copied_path() 
     let file = directory.join("compose.yaml");
     node.succeeds(&["compose", "-f", file.to_str().unwrap(), "up", "-d", "--wait"]);
     node.succeeds(&["compose", "-f", file.to_str().unwrap(), "protect"]);
-    cluster.wait_for("the second start", || (node.shell("shop/web", "cat /d/log").lines().count() > 1).then_some(()));
+    cluster.wait_for("the second start", || {
+        (node.shell("shop/web", "cat /d/log").lines().count() > 1).then_some(())
+    });
     assert_eq!(std::fs::read_to_string(directory.join("web/log")).unwrap(), "start\n");
 }

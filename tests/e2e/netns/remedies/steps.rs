@@ -1,6 +1,7 @@
 //! Runs the steps of one fault against a new cluster of a master and an agent.
 
 use crate::netns::cluster::{Cluster, hosts};
+use crate::netns::web_ui::{add_user, run_in_browser};
 use crate::scenarios::registry::{push, speaker};
 use crate::scenarios::volumes::sh;
 use bramble_tests::{
@@ -32,6 +33,13 @@ pub enum Step {
     Advice(&'static str),
     /// The alert's remedy has this command, which is run.
     Remedy(&'static str),
+}
+
+/// The means with which the user carries out a [`Step::Remedy`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Tool {
+    Shell,
+    Browser,
 }
 
 const SERVER: &str = "
@@ -76,7 +84,7 @@ pub fn restart(cluster: &mut Cluster, change: impl FnOnce(&mut Node)) {
     eventually("a response", || cluster.lab.node(0).try_api("GET", "/v1/bramble/status", None));
 }
 
-pub fn run(steps: &[Step]) {
+pub fn run(steps: &[Step], tool: Tool) {
     let mut cluster = Cluster::of(hosts(1, 1), 1);
     let master = cluster.lab.node_mut(0);
     sh(
@@ -89,6 +97,9 @@ pub fn run(steps: &[Step]) {
     cluster.start_all();
     let (mut alert, mut remedy, mut server) = (None, String::new(), None);
     let mut registry = None;
+    if tool == Tool::Browser {
+        add_user(cluster.lab.node(0), "ann", "admin");
+    }
     for step in steps {
         println!("{step:?}");
         let node = cluster.lab.node(0);
@@ -96,6 +107,12 @@ pub fn run(steps: &[Step]) {
             assert!(remedy.contains(text), "{remedy}");
         }
         match *step {
+            Step::Remedy(command) if tool == Tool::Browser => {
+                run_in_browser(&cluster, "remedy.py", &[command])
+            }
+            Step::Remedy(command) if command.contains("node rm") => {
+                print!("{}", succeed(shell(node, &format!("{command} --yes"))))
+            }
             Step::Sh(script) | Step::Remedy(script) => print!("{}", succeed(shell(node, script))),
             Step::Until(script) => eventually(script, || {
                 shell(node, script).output().ok()?.status.success().then_some(())

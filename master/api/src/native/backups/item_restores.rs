@@ -39,6 +39,14 @@ pub(crate) async fn stored_backups(call: &RequestContext) -> Result<Vec<StoredBa
     Ok(leader(call)?.stored_backups(&repository(call, (None, None))?).await?)
 }
 
+/// The check continues if the client disconnects, and its result raises or ends the alert.
+pub(crate) async fn verify_backups(call: &RequestContext) -> Result<(), ApiError> {
+    let (leader, repository) = (leader(call)?, repository(call, (None, None))?);
+    let check =
+        async move { bramble_master::backup::offsite::verify_all(&leader, &repository).await };
+    Ok(tokio::spawn(check).await.map_err(FullBackupError::from)??)
+}
+
 pub(crate) async fn restore_item(
     call: &RequestContext,
     body: Body,
@@ -197,6 +205,10 @@ async fn outcomes(call: &RequestContext, id: u64) -> Result<Outcomes, ApiError> 
         own.map(|(item, intent)| Some((item.clone(), intent.outcome.clone()?))).collect()
     });
     let outcomes: Outcomes = ended.await.ok_or(ApiError::NoLeader)?;
+    for (item, _) in outcomes.iter().filter(|(_, it)| matches!(it, RestoreOutcome::Restored { .. }))
+    {
+        crate::audit::record_item(call, bramble_protocol::journal::Verb::Restored, item);
+    }
     if outcomes.values().any(|outcome| matches!(outcome, RestoreOutcome::Failed { .. })) {
         // Otherwise an alert reports the failure once more.
         let _best_effort =

@@ -48,9 +48,11 @@ pub(crate) async fn skip_restore(call: &RequestContext, item: DataItem) -> Resul
         volumes::prepare_import(call, &item.to_string(), None).await?;
     }
     let command = if store.read(|state| state.supports(Gate::KnownData)) {
-        Command::ChangeItems(ItemChange::GiveUp(item))
+        Command::ChangeItems(ItemChange::GiveUp(item.clone()))
     } else {
-        Command::ChangeBackups(BackupChange::Release(item))
+        Command::ChangeBackups(BackupChange::Release(item.clone()))
     };
-    change::commit(call, command).await.map(drop)
+    change::commit(call, command).await?;
+    crate::audit::record_item(call, bramble_protocol::journal::Verb::GivenUp, &item);
+    Ok(())
 }

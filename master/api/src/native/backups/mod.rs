@@ -13,6 +13,7 @@ pub(crate) use confirmation::{confirm_restore, unconfirmed_access};
 pub(crate) use data::{replace_path, send_data};
 pub(crate) use item_restores::{
     check_successor_space, restore_item, restore_items, restore_lost, stored_backups,
+    verify_backups,
 };
 pub(crate) use items::{list_items, record_backup, skip_restore};
 pub(crate) use repository::use_repository;

@@ -5,7 +5,7 @@ use super::{name_of, schedules};
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::native::{drain, invalid, planning};
-use crate::{authorization, change};
+use crate::{audit, authorization, change};
 use bramble_core::command::{AppChange, Command, OperationStart, Rejection};
 use bramble_core::level::Gate;
 use bramble_core::model::{
@@ -14,6 +14,7 @@ use bramble_core::model::{
 };
 use bramble_core::remedy::Operation;
 use bramble_master::propose::ProposeError;
+use bramble_protocol::journal::Verb;
 use bramble_protocol::native::{ControlAction, ControlRequest, ControlResponse, Target};
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
@@ -147,6 +148,16 @@ pub(crate) async fn control(
         return authorization::permit(call, &command).map(|()| response);
     }
     let committed = change::commit(call, command).await?;
+    match action {
+        // The leader starts their deployments later.
+        ControlAction::Stop if has_operations => {
+            audit::record_services(call, Verb::Stopped, &response.apps)
+        }
+        ControlAction::Down { .. } if has_operations => {
+            audit::record_services(call, Verb::Deleted, &response.apps)
+        }
+        _ => {}
+    }
     response.deployment_id = id.to_string();
     response.version = timestamp::format(change::started(call.api(), id, &committed).version);
     Ok(response)

@@ -12,7 +12,9 @@ use bramble_compose::{
     Cluster, Identity, Input, Options, PathUse, Project, Request, TranslateError, load_stored,
     mounted_paths, plan, position, source_path,
 };
+use bramble_core::command::Rejection;
 use bramble_core::model::{AppId, GroupId, LocalPaths, RevisionCause, docker_project_name};
+use bramble_master::propose::ProposeError;
 use bramble_protocol::native::ProjectPlan;
 use bramble_protocol::native::{ProjectSource, SOURCE_BYTES_MAX, SourceEdit, StoredSource};
 use bramble_protocol::operations as op;
@@ -257,6 +259,12 @@ fn located(error: TranslateError, source: &ProjectSource) -> ApiError {
 
 /// Moves an error in a translated definition to its service.
 fn of_service(error: ApiError, request: &ProjectRequest, source: &ProjectSource) -> ApiError {
+    if let ApiError::Propose(ProposeError::Rejected(Rejection::PathTaken(app, _))) = &error {
+        return crate::native::invalid(
+            "name",
+            format!("the app {app} has this name. Choose another"),
+        );
+    }
     let (ApiError::NotValid { details } | ApiError::WrongType { details }) = &error else {
         return error;
     };

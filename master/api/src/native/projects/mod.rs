@@ -19,7 +19,7 @@ mod up;
 pub(crate) use control::control;
 pub(crate) use edit::{edit, source};
 pub(crate) use pause::pause;
-pub(crate) use protect::protect;
+pub(crate) use protect::{protect, uncopied_paths};
 pub(crate) use restorer::restore_revisions;
 pub(crate) use rollback::roll_back;
 pub(crate) use selection::find;

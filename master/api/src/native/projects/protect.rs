@@ -14,6 +14,7 @@ use bramble_core::model::{
 };
 use bramble_core::remedy::Operation;
 use bramble_master::raft_members::voter_count;
+use bramble_protocol::journal::Verb;
 use bramble_protocol::native::{ProtectedVolume, ProtectionPlan, Target, VolumeSettings};
 use bramble_protocol::operations as op;
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,12 +130,7 @@ pub(crate) async fn protect(
     }
     plan.is_tied = !plan.warnings.is_empty();
     plan.group = super::name_of(&services.group).into();
-    if !plan.bound_paths.is_empty() {
-        plan.notes.push(
-            "the project changes to copy mode, and stops while its bound paths are copied. Later changes to them, but no deletions, reach \
-             the services with the next deployment".into(),
-        );
-    }
+
     let measured = volumes::views(call).await;
     let (mut updates, mut restarts) = (Vec::new(), BTreeSet::new());
     for (id, volume) in mounted {
@@ -197,6 +193,8 @@ pub(crate) async fn protect(
     plan.warnings.extend(manual);
     plan.restarts = !restarts.is_empty();
     if !op.dry_run {
+        plan.warnings.extend(uncopied_paths(&plan));
+        crate::audit::record_services(call, Verb::Protected, &plan.apps);
         for (id, _, settings) in updates {
             volumes::update(call, id.as_str(), settings).await?;
         }
@@ -212,6 +210,16 @@ pub(crate) async fn protect(
         }
     }
     Ok(plan)
+}
+
+/// Only the CLI on their node can read bound paths.
+pub(crate) fn uncopied_paths(plan: &ProtectionPlan) -> Option<String> {
+    let paths = Vec::from_iter(plan.bound_paths.keys().map(String::as_str)).join(", ");
+    Some(format!(
+        "the bound paths are not protected: {paths}. Run `{}` as root on {}, in the project's directory",
+        Operation::ProtectProject,
+        plan.bound_node.as_ref()?
+    ))
 }
 
 /// Returns the reasons why an app depends on its node although its volumes are replicated.

@@ -41,9 +41,11 @@ pub(crate) async fn roll_back(
             Operation::ProjectHistory { project: name_of(group).into() },
         )
         .and_run("for a version from before the first one", of_app);
-        let problem = op.revision.map_or("no earlier revision has worked", |_| "there is no such revision to roll back to");
-        return Err(ApiError::Project(problem.into())
-            .with_remedy(remedy));
+        let problem = op.revision.map_or(
+            "no earlier revision has worked",
+            |_| "there is no such revision to roll back to",
+        );
+        return Err(ApiError::Project(problem.into()).with_remedy(remedy));
     };
     if contents.spec.local_paths != record.spec.local_paths {
         return Err(ApiError::Project(format!(

@@ -16,6 +16,7 @@ use bramble_core::alerts::{Alert, AlertKind, AlertSubject};
 use bramble_core::condition::Health;
 use bramble_core::model::{App, AppId, AppRecord, InstanceId, Protocol, Role};
 use bramble_core::services::{self, PortExposure};
+use bramble_protocol::native::Target;
 use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::json;
@@ -100,6 +101,9 @@ fn header(context: &Context<'_>, health: &Health<'_>) -> Markup {
         }
     }));
     let may_operate = context.request.may(Role::Deploy, id);
+    let has_data = app.is_resident()
+        || app.named_mounts().next().is_some()
+        || app.written_paths().next().is_some();
     let scale = Form {
         submit: t.scale(),
         ..Form::new(t.scale_app(), update(app), json!({"instances": "{+instances}"}))
@@ -111,7 +115,7 @@ fn header(context: &Context<'_>, health: &Health<'_>) -> Markup {
                 (opener("scale", "button", t.scale(), &json!({"instances": app.instances})))
                 @if app.instances > 0 { (restart(t, app).button()) }
                 (scale.dialog(t, "scale", html! {
-                    (Input { required: true, ..Input::number(t.instances(), "instances") })
+                    (Input { required: true, ..Input::count(t.instances(), "instances") })
                 }))
             }
             a.button.primary href=(links::edit_url(id)) { (t.edit()) }
@@ -119,8 +123,11 @@ fn header(context: &Context<'_>, health: &Health<'_>) -> Markup {
         (menu(t.more_actions(), html! {
             a href=(links::api(by_kind(app, op::GetApp::new(app.id.as_str()), op::GetPod::new(app.id.as_str()))))
             download={ (app.id.safe()) ".json" } { (t.download_json()) }
+            @if may_operate && has_data { (super::protection::item(t)) }
+            @if may_operate && app.tagged_images().next().is_some() { (super::images::update(t, app).item()) }
             @if may_operate { (lifecycle_items(t, health.record)) }
         }))
+        @if may_operate && has_data { (super::protection::dialog(t, id, &Target::Apps([app.id.clone()].into()))) }
     };
     let badges = html! { (badge(tone, label)) @if app.is_pod() { span.badge.off { (t.pod()) } } };
     html! { (Header { title: id, parents, badges, actions, ..Header::default() }) }
@@ -190,7 +197,7 @@ fn summary(context: &Context<'_>, health: &Health<'_>) -> Markup {
 
 /// Returns the app's virtual hosts and published service ports.
 pub(super) fn addresses(context: &Context<'_>, id: &AppId) -> Vec<Markup> {
-    let link = |url: String| html! { a href=(url) rel="noreferrer" { (url) } };
+    let link = |url: String| html! { a.address href=(url) rel="noreferrer" { (url) } };
     let mut all = Vec::new();
     for port in services::ports_of(context.state, id) {
         if let Some(route) = &port.http {
@@ -201,7 +208,9 @@ pub(super) fn addresses(context: &Context<'_>, id: &AppId) -> Vec<Markup> {
             port.options.open_to == PortExposure::Network && !port.conflicts.contains_key(number)
         };
         all.extend(port.numbers().filter(is_served).map(|number| match port.protocol {
-            Protocol::Udp => html! { code { "udp://" (context.request.host) ":" (number) } },
+            Protocol::Udp => {
+                html! { code.address { "udp://" (context.request.host) ":" (number) } }
+            }
             _ => link(format!("http://{}:{number}", context.request.host)),
         }));
     }

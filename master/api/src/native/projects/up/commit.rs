@@ -1,6 +1,6 @@
 //! Creates the volumes of a finished plan, and commits it.
 
-use super::{Up, refused};
+use super::Up;
 use crate::error::ApiError;
 use crate::native::projects::apply::Deployment;
 use crate::native::projects::local_files::{Sent, VOLUME_LABEL_WAS_BOUND};
@@ -8,7 +8,7 @@ use crate::native::projects::protect;
 use crate::native::projects::request::{ApplyOptions, ProjectRequest};
 use crate::native::projects::selection::translation_error;
 use crate::native::{outcome, volumes};
-use bramble_compose::{Plan, Refusal, Source};
+use bramble_compose::{Plan, Source};
 use bramble_core::command::Rejection;
 use bramble_core::deploy::Watch;
 use bramble_core::model::{AppId, DeploymentId, LocalPaths, RevisionCause, State};

@@ -276,7 +276,10 @@ impl<'a> Up<'a> {
 }
 
 fn pause_has_ended() -> ApiError {
-    ApiError::Project("the services started again during the copy. Nothing was changed. Repeat the command".into())
+    ApiError::Project(
+        "the services started again during the copy. Nothing was changed. Repeat the command"
+            .into(),
+    )
 }
 
 fn refused(refusal: Refusal) -> ApiError {

@@ -1,6 +1,8 @@
 //! Records changes, sensitive reads and refused requests in the journal. Queries and bodies are left out, because
 //! they may contain secrets.
 
+mod changes;
+
 use crate::access::Peer;
 use crate::call::{RequestContext, Shared};
 use crate::endpoint::RouteMatch;
@@ -10,16 +12,18 @@ use crate::transport::reply::Reply;
 use crate::{authorization, dispatch, login, relay};
 use bramble_core::command::Rejection;
 use bramble_core::event::Event;
-use bramble_core::model::AppId;
+use bramble_core::model::{AppId, DataItem};
 use bramble_master::propose::ProposeError;
-use bramble_protocol::journal::{Activity, Actor, Record};
+use bramble_protocol::journal::{Activity, Actor, Object, Record, Verb};
 use bramble_protocol::operations::{self as op, Endpoint, Operation, Requirement};
+use changes::Effect;
 use http::StatusCode;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// Operations that change nothing despite their method or permission, or that tasks and gateways send routinely.
-const ROUTINE: [&Endpoint; 12] = [
+const ROUTINE: [&Endpoint; 13] = [
+    op::UiProtection::ENDPOINT,
     op::PlanDeployment::ENDPOINT,
     op::Translate::ENDPOINT,
     op::ResolveImages::ENDPOINT,
@@ -72,6 +76,7 @@ pub(crate) struct AuditGuard<'a> {
     actor: Option<Actor>,
     status: Option<StatusCode>,
     is_optional: bool,
+    effect: Option<Effect>,
 }
 
 impl<'a> AuditGuard<'a> {
@@ -88,7 +93,14 @@ impl<'a> AuditGuard<'a> {
         let is_recorded =
             is_sensitive && !ROUTINE.iter().any(|routine| routine.name == endpoint.name);
         let is_optional = OPTIONAL.iter().any(|optional| optional.name == endpoint.name);
-        Self { call, target, actor: is_recorded.then(|| actor(call)), status: None, is_optional }
+        let actor = is_recorded.then(|| actor(call));
+        let effect = actor.as_ref().and_then(|_| {
+            call.shared.api.store.read(|state| changes::effect(state, endpoint, target))
+        });
+        if let (Some(Effect::Reported(record)), Ok(master)) = (&effect, call.api().master()) {
+            master.journal.attribute(record, actor.clone());
+        }
+        Self { call, target, actor, status: None, is_optional, effect }
     }
 
     pub(crate) fn finish(mut self, result: &Result<Reply, ApiError>) {
@@ -111,7 +123,27 @@ impl<'a> AuditGuard<'a> {
 impl Drop for AuditGuard<'_> {
     fn drop(&mut self) {
         let (call, notes) = (self.call, std::mem::take(&mut *self.call.audit.0.lock()));
-        let (Some(actor), false) = (self.actor.take(), notes.is_omitted) else { return };
+        let has_succeeded = self.status.is_some_and(|status| status.is_success());
+        if let (Some(Effect::Reported(record)), Ok(master)) = (&self.effect, call.api().master())
+            && self.status.is_some()
+            && !has_succeeded
+        {
+            master.journal.attribute(record, None);
+        }
+        let Some(actor) = self.actor.take() else { return };
+        match self.effect.take() {
+            Some(Effect::Reported(_)) if has_succeeded => return,
+            Some(Effect::Own(mut own)) if has_succeeded => {
+                if let Activity::Changed { name, .. } = &mut own.activity
+                    && name.is_empty()
+                {
+                    *name = notes.names.join(", ");
+                }
+                return record(call, actor, own);
+            }
+            _ if notes.is_omitted => return,
+            _ => {}
+        }
         let mut line = format!("{} {}", call.method, call.path);
         if !notes.names.is_empty() {
             line += &format!(" ({})", notes.names.join(", "));
@@ -145,6 +177,27 @@ pub(crate) fn record_deployments(call: &RequestContext, events: &[Event]) {
             call.audit.omit();
             record(call, actor.clone(), Record::of(&id, activity));
         }
+    }
+}
+
+/// Records a change of services that starts no deployment yet, in place of the request.
+pub(crate) fn record_services<'a>(
+    call: &RequestContext,
+    verb: Verb,
+    apps: impl IntoIterator<Item = &'a AppId>,
+) {
+    for id in apps {
+        call.audit.omit();
+        let activity = Activity::Changed { verb, object: Object::Workload, name: id.to_string() };
+        record(call, actor(call), Record::of(id, activity));
+    }
+}
+
+/// Records what has happened to an item for each of its apps, in place of the request.
+pub(crate) fn record_item(call: &RequestContext, verb: Verb, item: &DataItem) {
+    call.audit.omit();
+    for change in call.shared.api.store.read(|state| changes::of_item(state, verb, item)) {
+        record(call, actor(call), change);
     }
 }
 
@@ -192,8 +245,7 @@ fn record(call: &RequestContext, actor: Actor, record: Record) {
     };
     let contacted =
         call.forward_target.and_then(|_| relay::forwarders(&call.headers).find(is_node));
-    master.journal.record(Record {
-        actor: Some(actor),
-        ..record.on(contacted.unwrap_or(&call.shared.hostname))
-    });
+    let node =
+        record.node.clone().unwrap_or_else(|| contacted.unwrap_or(&call.shared.hostname).into());
+    master.journal.record(Record { actor: Some(actor), ..record.on(&node) });
 }

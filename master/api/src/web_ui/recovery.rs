@@ -1,0 +1,63 @@
+//! Lets an administrator make a surviving master the only one, as `bramble recover` does.
+
+use super::{language, page};
+use crate::call::RequestContext;
+use crate::error::ApiError;
+use crate::login;
+use crate::transport::reply::Reply;
+use axum::body::Body;
+use bramble_core::model::{Role, role_at};
+use bramble_master::masters::LeaderRoute;
+use bramble_ui::RecoveryStage;
+use http::StatusCode;
+use std::time::Duration;
+
+/// How long a master must have no leader before it is recovered. An election takes much less.
+pub const LEADERLESS_MIN: Duration = Duration::from_secs(15);
+
+fn show(call: &RequestContext, status: StatusCode, stage: RecoveryStage<'_>) -> Reply {
+    page(status, bramble_ui::recovery(language(&call.headers), &call.shared.hostname, stage))
+}
+
+/// `GET /ui/recover`.
+pub(crate) fn form(call: &RequestContext) -> Result<Reply, ApiError> {
+    let route = call.api().masters.leader_route().borrow().clone();
+    let stage = match route {
+        _ if !call.api().is_master() => RecoveryStage::NotMaster,
+        LeaderRoute::NoLeader => RecoveryStage::Form(call.shared.recovery.failure.as_deref()),
+        _ => RecoveryStage::HasLeader,
+    };
+    Ok(show(call, StatusCode::OK, stage))
+}
+
+/// `POST /ui/recover`.
+pub(crate) async fn recover(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+    if !call.api().is_master() {
+        return Ok(show(call, StatusCode::CONFLICT, RecoveryStage::NotMaster));
+    }
+    let form = super::login::fields(call, body).await?;
+    let field = |name| form.get(name).unwrap_or_default();
+    let refuse = |status, message: &str| Ok(show(call, status, RecoveryStage::Form(Some(message))));
+    let user = match login::verify_submitted(call, field("user"), field("password")).await {
+        Ok((login, _)) if role_at(&login.permissions, "/") == Some(Role::Admin) => {
+            login.name.clone()
+        }
+        Ok(_) => {
+            return refuse(StatusCode::FORBIDDEN, "only an administrator can recover the cluster");
+        }
+        Err(error) => return refuse(StatusCode::FORBIDDEN, &error.message()),
+    };
+    // A cluster address may have moved to another master since the form was shown.
+    if field("node") != call.shared.hostname {
+        return refuse(StatusCode::CONFLICT, "confirm that the other masters are lost");
+    }
+    let mut routes = call.api().masters.leader_route();
+    let elected =
+        async { routes.wait_for(|route| !matches!(route, LeaderRoute::NoLeader)).await.is_ok() };
+    if tokio::time::timeout(LEADERLESS_MIN, elected).await.is_ok() {
+        return Ok(show(call, StatusCode::CONFLICT, RecoveryStage::HasLeader));
+    }
+    tracing::warn!(user, "recovering the cluster from this master");
+    call.shared.recovery.requested.cancel();
+    Ok(show(call, StatusCode::ACCEPTED, RecoveryStage::Restarting))
+}
