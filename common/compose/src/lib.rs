@@ -59,6 +59,8 @@ pub struct Translation {
     pub notes: Vec<String>,
     /// Those of `notes` that concern data which may be lost, or a port that is more open than requested.
     pub warnings: Vec<String>,
+    /// The warning about local paths that share data only while they are bound.
+    pub nested_paths: Option<String>,
     /// The images whose tags are resolved at every deployment.
     pub always_pulled: Vec<String>,
     /// The images that the services build from source.
@@ -201,14 +203,14 @@ fn finish(
     let builds = drafts.iter().filter_map(|draft| draft.build.clone()).collect();
     let obstacles = obstacles::take_from(&mut notes, cluster);
     let warnings = notes.warnings();
+    let nested_paths = notes.on(crate::notes::Topic::NestedPaths);
     let schedules = drafts.iter().filter_map(|it| Some((it.id(), it.schedule.clone()?))).collect();
     let protected = drafts.iter().filter(|draft| draft.is_protected).map(AppDraft::id).collect();
     let notes = notes.sentences();
     let translation = Translation {
         apps,
         notes,
-        warnings,
-        always_pulled,
+        warnings, nested_paths, always_pulled,
         builds,
         resources,
         schedules,

@@ -149,10 +149,11 @@ impl Notes {
     }
 
     pub(crate) fn warnings(&self) -> Vec<String> {
-        WARNINGS
-            .iter()
-            .filter_map(|topic| Some(topic.describe(self.lists.get(topic)?.clone())))
-            .collect()
+        WARNINGS.into_iter().filter_map(|topic| self.on(topic)).collect()
+    }
+
+    pub(crate) fn on(&self, topic: Topic) -> Option<String> {
+        Some(topic.describe(self.lists.get(&topic)?.clone()))
     }
 
     /// Returns all notes, without duplicates.

@@ -168,8 +168,8 @@ impl Content {
             content.add(&path, name, &metadata).with_context(|| failed(&path))?;
             if content.bytes > FILES_BYTES_MAX {
                 bail!(
-                    "{} holds more than {} GiB. Move the project to a node and run `bramble compose up -d` \
-                     there as root, or use a named volume and fill it with `bramble volume import`",
+                    "{} holds more than {} GiB, the limit for a copied path. Use a named volume and fill it with \
+                     `bramble volume import`, or bind the path as root on a node",
                     root.display(),
                     FILES_BYTES_MAX >> 30
                 );

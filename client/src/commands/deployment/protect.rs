@@ -124,11 +124,15 @@ async fn run(
     }
     if loaded.is_some() {
         note!(
-            "note: the project changes to copy mode, and stops while its bound paths are copied. Later changes to them, but no \
+            "note: the project changes to copy mode, and its services and jobs stop while its bound paths are copied. Later changes to them, but no \
              deletions, reach the services with the next deployment"
         );
     }
     facts::print_notes(&plan.notes, &plan.warnings);
+    if let Some((loaded, source)) = loaded.as_ref().zip(source.clone()) {
+        let check = conversion(source, true);
+        Box::pin(project::deploy(client, Some(loaded), &check, Until::Started)).await?;
+    }
     let changes =
         plan.restarts || loaded.is_some() || plan.volumes.iter().any(|volume| volume.changes);
     if changes && !options.dry_run {
@@ -209,6 +213,12 @@ async fn own_directory(
     Ok(loaded)
 }
 
+fn conversion(source: SourceArgs, dry_run: bool) -> ProjectArgs {
+    let options = DeployOptions { local_paths: Some(LocalPaths::Copy), dry_run, ..<_>::default() };
+    let selection = Selection { command: Verb::Protect, ..<_>::default() };
+    ProjectArgs { force: false, source, options, selection }
+}
+
 /// The services are paused, so that their files are consistent. They start again on their old paths if the copy fails.
 async fn copy_bound_paths(
     client: &Client,
@@ -216,9 +226,7 @@ async fn copy_bound_paths(
     source: SourceArgs,
     project: &str,
 ) -> Result<()> {
-    let options = DeployOptions { local_paths: Some(LocalPaths::Copy), ..<_>::default() };
-    let selection = Selection { command: Verb::Protect, ..<_>::default() };
-    let args = ProjectArgs { force: false, source, options, selection };
+    let args = conversion(source, false);
     let pause = client.download(op::PauseProject::new(project)).await?;
     let mut lines =
         BufReader::new(StreamReader::new(pause.into_data_stream().map_err(io::Error::other)))

@@ -72,6 +72,8 @@ pub struct Plan {
     pub notes: Vec<String>,
     /// Data may be lost, or a port is more open than requested.
     pub warnings: Vec<String>,
+    /// The warning about local paths that share data only while they are bound.
+    pub nested_paths: Option<String>,
     always_pulled: Vec<String>,
     /// The other apps that may write to the volumes of `apps`.
     pub accepted_writers: BTreeSet<AppId>,
@@ -83,8 +85,7 @@ pub fn plan(request: Request<'_>, cluster: &Cluster) -> Result<Plan, TranslateEr
     let Translation {
         apps,
         mut notes,
-        warnings,
-        always_pulled,
+        warnings, nested_paths, always_pulled,
         builds,
         resources,
         schedules,
@@ -96,8 +97,7 @@ pub fn plan(request: Request<'_>, cluster: &Cluster) -> Result<Plan, TranslateEr
         resources,
         builds,
         notes,
-        warnings,
-        always_pulled,
+        warnings, nested_paths, always_pulled,
         protected,
         ..Plan::default()
     };

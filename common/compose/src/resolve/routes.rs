@@ -2,6 +2,7 @@
 //! uses to route HTTP requests.
 
 mod backend;
+mod bypasses;
 mod owners;
 
 use crate::cluster::Cluster;
@@ -43,7 +44,7 @@ struct Context<'a> {
 /// Adds marathon-lb labels for the apps' hostnames and their access restrictions.
 pub(crate) fn add_all(drafts: &mut [AppDraft], cluster: &Cluster) {
     let others = cluster.apps.iter().filter(|app| drafts.iter().all(|draft| app.id != draft.id()));
-    let deployed = others.map(|app| traefik::Labels::of(&app.labels));
+    let deployed = others.map(|app| traefik::Labels::of(&app.labels).logins());
     let defined = &cluster.projects.middlewares;
     let shared = traefik::Labels::shared(
         deployed.chain(drafts.iter().map(|draft| traefik::Labels::of(&draft.labels))),
@@ -53,10 +54,16 @@ pub(crate) fn add_all(drafts: &mut [AppDraft], cluster: &Cluster) {
         drafts.iter().flat_map(AppDraft::names).map(|name| name.to_lowercase()).collect();
     let context =
         Context { shared, defined, services, is_upgrading: cluster.projects.is_upgrading };
-    let labels = owners::assign(drafts, cluster);
-    for (draft, labels) in drafts.iter_mut().zip(labels) {
+    let labels = owners::assign(drafts, cluster).into_iter();
+    let labels = Vec::from_iter(labels.map(|own| own.with(&context.shared)));
+    let mut services = Vec::new();
+    for (draft, labels) in drafts.iter_mut().zip(&labels) {
         draft.image_port = image_port(draft, cluster);
-        draft.add_routes(labels, &context);
+        let routers = draft.add_routes(labels, &context);
+        services.push(bypasses::Service { name: draft.name.clone(), labels, routers });
+    }
+    if let Some((at, error)) = bypasses::find(&services, defined) {
+        drafts[at].route_error.get_or_insert(error);
     }
 }
 
@@ -74,20 +81,19 @@ fn image_port(draft: &AppDraft, cluster: &Cluster) -> Option<u16> {
 }
 
 impl AppDraft {
-    fn add_routes(&mut self, labels: traefik::Labels, context: &Context<'_>) {
-        let traefik = labels.with(&context.shared);
+    /// Returns the service's routers.
+    fn add_routes<'a>(&mut self, traefik: &'a traefik::Labels, context: &Context<'_>) -> Vec<Router<'a>> {
         if let Some(label) = traefik.stream_router() {
             let name = &self.name;
             self.notes.add(format!("{name}: {label} is ignored: publish the port instead"));
         }
         let mappings = self.labels.get(LABEL_ENTRY_POINTS).map_or("", String::as_str);
-        let routers = match EntryPoints::parse(&self.name, mappings)
+        let mut routers = match EntryPoints::parse(&self.name, mappings)
             .and_then(|known| traefik.routers(&known))
         {
             Ok(routers) => routers,
             Err(error) => {
-                self.route_error = Some(error);
-                return;
+                self.route_error = Some(error); return Vec::new();
             }
         };
         let routes = if routers.is_empty() {
@@ -97,8 +103,8 @@ impl AppDraft {
             let may_separate = routers.len() > 1
                 && !self.is_host_network()
                 && !context.is_upgrading
-                && self.clone().traefik_routes(&traefik, &routers, context, true).1;
-            self.traefik_routes(&traefik, &routers, context, may_separate).0
+                && self.clone().traefik_routes(traefik, &routers, context, true).1;
+            self.traefik_routes(traefik, &routers, context, may_separate).0
         };
         let mut mapped = Vec::new();
         for route in routes {
@@ -114,9 +120,14 @@ impl AppDraft {
             mapped.push((self.port_mappings.len(), route));
             self.port_mappings.push(PortMapping::unpublished(port, "tcp"));
         }
-        for (at, route) in mapped {
+        for router in routers.iter_mut().filter(|router| router.is_supported()) {
+            let rule = (&router.hosts, &router.paths);
+            router.is_routed = mapped.iter().any(|(_, route)| (&route.hosts, &route.paths) == rule);
+        }
+for (at, route) in mapped {
             self.add_route(self.port_index(at), route);
         }
+        routers
     }
 
     /// With `separates`, routers on one host keep their own restrictions where their paths tell them apart. Also

@@ -15,6 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 const ROUTERS: &str = "traefik.http.routers.";
 const MIDDLEWARES: &str = "traefik.http.middlewares.";
 const SERVICES: &str = "traefik.http.services.";
+const SECTIONS: [&str; 4] = [ROUTERS, MIDDLEWARES, SERVICES, "traefik.http.serverstransports."];
+const ROUTER_OPTIONS: [&str; 8] =
+    ["rule", "rulesyntax", "entrypoints", "middlewares", "service", "priority", "tls", "observability"];
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Restrictions {
@@ -34,15 +37,22 @@ impl Labels {
         Self(labels.filter(|(key, _)| key.starts_with("traefik.")).collect())
     }
 
-    /// Returns the `forwardauth` middlewares, which a server usually defines for other services. One that has
-    /// several definitions is left out, as in Traefik, and no app can override one that the cluster has `defined`.
+    /// Keeps only the `forwardauth` middlewares, which a server usually defines for other projects.
+    pub fn logins(mut self) -> Self {
+        self.0.retain(|key, _| key.contains(".forwardauth."));
+        self
+    }
+
+    /// Returns the middlewares that services define for each other. One that has several definitions is left out, as
+    /// in Traefik, and no app can override one that the cluster has `defined`.
     pub fn shared(all: impl Iterator<Item = Labels>, defined: &BTreeSet<String>) -> Labels {
         let mut shared = BTreeMap::new();
         let mut ambiguous =
             BTreeSet::from_iter(defined.iter().map(|name| format!("{MIDDLEWARES}{name}.")));
         for (key, value) in all.flat_map(|labels| labels.0) {
-            let Some((middleware, _)) = key.split_once(".forwardauth.") else { continue };
-            let prefix = format!("{middleware}.");
+            let named = key.strip_prefix(MIDDLEWARES).and_then(|rest| rest.split_once('.'));
+            let Some((middleware, _)) = named else { continue };
+            let prefix = format!("{MIDDLEWARES}{middleware}.");
             if shared.insert(key, value.clone()).is_some_and(|other| other != value) {
                 ambiguous.insert(prefix);
             }
@@ -141,7 +151,39 @@ impl Labels {
         .collect()
     }
 
-    /// Returns the options of a middleware that these labels define.
+    pub fn middlewares(&self, router: &Router<'_>) -> Option<&str> {
+        self.router_setting(router.name, "middlewares")
+    }
+
+    /// Returns whether a router restricts the requests for a host or a path, as far as its middlewares are known.
+    pub fn guards(&self, router: &Router<'_>, defined: &BTreeSet<String>) -> bool {
+        let restricts = |name: &str| {
+            let mut found = Restrictions::default();
+            self.add(name, &mut found, defined, false).is_err() || found != Restrictions::default()
+        };
+        let is_served = match self.router_setting(router.name, "service") {
+            // Traefik's dashboard has no counterpart.
+            Some("api@internal") => false,
+            Some("noop@internal") => true,
+            _ => router.exposure != Exposure::Unpublished,
+        };
+        is_served
+            && !self.is_disabled()
+            && (!router.hosts.is_empty() || router.rule.contains("Path"))
+            && list(self.middlewares(router).unwrap_or_default()).any(restricts)
+    }
+
+    /// Returns a label that Traefik would reject, or that makes a router depend on another. It may be a restriction.
+    fn unknown_label(&self) -> Option<&String> {
+        self.0.keys().filter(|key| key.starts_with("traefik.http.")).find(|key| {
+            match key.strip_prefix(ROUTERS).map(|rest| rest.split('.').nth(1)) {
+                Some(option) => option.is_none_or(|option| !ROUTER_OPTIONS.contains(&option)),
+                None => !SECTIONS.iter().any(|section| key.starts_with(section)),
+            }
+        })
+    }
+
+/// Returns the options of a middleware that these labels define.
     fn options(&self, middleware: &str) -> Vec<(&str, &str)> {
         let name = middleware.to_lowercase();
         let prefix = format!("{MIDDLEWARES}{}.", name.trim_end_matches("@docker"));
@@ -225,6 +267,9 @@ impl Labels {
     ) -> Result<Restrictions, String> {
         if self.is_disabled() {
             return Err("traefik.enable is false".into());
+        }
+        if let Some(label) = self.unknown_label() {
+            return Err(format!("the label {label} is unknown. Correct or remove it"));
         }
         let labels = |suffix: &'static str| {
             self.router_labels(suffix).filter(|(label, _)| included(router_name(label)))

@@ -138,3 +138,42 @@ fn a_router_leads_to_the_container_that_defines_its_service() {
     let error = planned(file(&format!("services: {{{panel}}}"), "other"), &cluster).unwrap_err();
     assert!(error.to_string().contains("belongs to /lab/front"), "{error}");
 }
+
+#[test]
+fn an_unknown_label_leaves_the_routes_unpublished() {
+    for label in ["routers.a.middleware=sso", "router.a.middlewares=sso", "routers.a.parentrefs=b"] {
+        let (app, translation) = routed("expose: [80]", &[label]);
+        assert!(guards(&app).is_empty(), "{label}");
+        noted(&translation, &["a.test is not published", "is unknown"]);
+    }
+}
+
+#[test]
+fn a_restricted_router_is_not_bypassed_through_another_service() {
+    for (rule, middleware, is_refused) in [
+        ("Host(`a.test`) && PathPrefix(`/x`)", "lan", false),
+        ("Host(`b.test`) && Path(`/x`)", "lan", false),
+        ("Host(`a.test`) && Path(`/x`)", "zip", false),
+        ("HostRegexp(`^.+\\.test`)", "redirect@file", false),
+        ("Host(`a.test`) && Path(`/x`)", "lan", true),
+        ("Host(`a.test`) && PathRegexp(`^/x`)", "lan", true),
+        ("Host(`a.test`) && PathPrefix(`/x`)", "undefined", true),
+        ("Host(`*.test`) && PathPrefix(`/x`)", "lan", true),
+        ("PathPrefix(`/admin`)", "lan", true),
+    ] {
+        let text = format!(
+            "services:
+  front: {{image: x, labels: {{traefik.http.routers.a.rule: 'Host(`a.test`)', traefik.http.middlewares.zip.compress: true,
+                              traefik.http.middlewares.lan.ipallowlist.sourcerange: 10.0.0.0/8}}}}
+  panel: {{image: x, labels: {{traefik.http.routers.b.rule: '{rule}', traefik.http.routers.b.middlewares: {middleware}}}}}"
+        );
+        match planned(file(&text, "lab"), &cluster()) {
+            Err(error) => assert!(is_refused && error.to_string().contains("bypass"), "{rule}: {error}"),
+            Ok(translation) => {
+                assert!(!is_refused, "{rule} {middleware}");
+                let allowed = &translation.apps[1]["labels"]["HAPROXY_0_BACKEND_NETWORK_ALLOWED_ACL"];
+                assert_eq!(allowed == "10.0.0.0/8", rule.contains("PathPrefix"), "{rule}");
+            }
+        }
+    }
+}

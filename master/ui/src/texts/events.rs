@@ -4,7 +4,7 @@ texts! {
     all_severities: "All severities", "모든 심각도", "所有级别", "すべての重大度";
     anonymous_user: "anonymous user", "익명 사용자", "匿名用户", "匿名ユーザー";
     errors_only: "Errors", "오류", "错误", "エラー";
-    event_alert_ended(kind): "no longer has the alert {kind}.", "{kind} 경고가 해소되었습니다.", "的告警 {kind} 已恢复。", "のアラート {kind} が解消しました。";
+    event_alert_ended(kind): "has recovered from the alert {kind}.", "{kind} 경고가 해소되었습니다.", "的告警 {kind} 已恢复。", "のアラート {kind} が解消しました。";
     event_alert_raised(kind, what): "raised the alert {kind}: {what}", "{kind} 경고가 발생했습니다: {what}", "触发了告警 {kind}：{what}", "でアラート {kind} が発生しました: {what}";
     event_booted(version): "booted with bramble {version}.", "bramble {version}(으)로 부팅했습니다.", "已开机，运行 bramble {version}。", "が bramble {version} で起動しました。";
     event_completed: "completed.", "완료되었습니다.", "已完成。", "が完了しました。";

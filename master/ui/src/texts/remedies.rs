@@ -10,7 +10,7 @@ texts! {
     confirm_give_up: "The apps start without this data, as if they were new.", "앱이 이 데이터 없이 새 앱처럼 시작됩니다.", "应用将在没有这些数据的情况下启动，如同全新应用。", "アプリはこのデータなしで、新規の状態から起動します。";
     confirm_remove_parent(jobs): "These jobs follow it, and are disabled: {jobs}.", "이 작업을 뒤따르는 다음 작업은 비활성화됩니다: {jobs}.", "以下作业依赖于它，将被禁用：{jobs}。", "後続の次のジョブは無効になります: {jobs}。";
     confirm_restore: "Confirm restore", "복원 확인", "确认恢复", "復元を承認";
-    confirm_revoke_grant: "Users with the role Deployer can then no longer deploy apps that need it.", "배포자 역할의 사용자는 이 권한이 필요한 앱을 배포할 수 없게 됩니다.", "之后，部署者角色的用户将无法部署需要此授权的应用。", "デプロイ担当ロールのユーザーは、これを必要とするアプリをデプロイできなくなります。";
+    confirm_revoke_grant: "Users with the role Deployer then cannot deploy apps that need it.", "배포자 역할의 사용자는 이 권한이 필요한 앱을 배포할 수 없게 됩니다.", "之后，部署者角色的用户将无法部署需要此授权的应用。", "デプロイ担当ロールのユーザーは、これを必要とするアプリをデプロイできなくなります。";
     control_missing: "That action is not available here. The problem may have ended, or you lack the role.", "여기서는 해당 작업을 사용할 수 없습니다. 문제가 해결되었거나 역할이 없을 수 있습니다.", "此处无法执行该操作。问题可能已解决，或您没有所需角色。", "この操作はここでは使えません。問題が解消したか、必要なロールがありません。";
     disk_per_copy: "Disk per copy", "사본당 디스크", "每个副本的磁盘", "コピーごとのディスク";
     edit_json: "Edit JSON", "JSON 편집", "编辑 JSON", "JSON を編集";

@@ -128,3 +128,34 @@ fn a_service_that_waits_for_its_dependency_does_not_return_to_its_copied_path() 
     });
     assert_eq!(std::fs::read_to_string(directory.join("web/log")).unwrap(), "start\n");
 }
+
+#[e2e(full, slots = 2, seconds = 30)]
+fn protect_changes_nothing_while_anything_would_stay_on_an_old_path() {
+    require_btrfs();
+    let cluster = Cluster::form(1, 1);
+    let node = cluster.lab.node(0);
+    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    let text = "services:
+  db: {image: app, stop_signal: KILL, volumes: ['./db:/d']}
+  tool: {image: app, stop_signal: KILL, volumes: ['./tool:/d'], profiles: [tools]}";
+    let file = project(node, &[("compose.yaml", text)]).join("compose.yaml");
+    let path = file.to_str().unwrap();
+    let words = |line: &'static str| Vec::from_iter(["compose", "-f", path].into_iter().chain(line.split(' ')));
+    node.succeeds(&words("--profile tools up -d"));
+    let task = node.tasks("shop/db")[0]["id"].clone();
+    assert!(node.fails(&words("protect")).contains("/shop/tool binds"));
+
+    std::fs::write(&file, text.replace("./tool", "./db/tool")).unwrap();
+    node.succeeds(&words("--profile tools up -d"));
+    assert!(node.fails(&words("--profile tools protect")).contains("nested local paths"));
+
+    std::fs::write(&file, text).unwrap();
+    node.succeeds(&words("--profile tools up -d"));
+    node.succeeds(&words("run -d db"));
+    cluster.wait_for("the run's task", || {
+        let output = node.bramble(&words("--profile tools protect --dry-run"));
+        String::from_utf8_lossy(&output.stderr).contains("wait until it ends").then_some(())
+    });
+    assert!(node.fails(&words("--profile tools protect")).contains("wait until it ends"));
+    assert_eq!(node.tasks("shop/db")[0]["id"], task);
+}

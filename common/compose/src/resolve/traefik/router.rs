@@ -16,6 +16,8 @@ pub(crate) struct Router<'a> {
     pub exact_paths: Vec<String>,
     pub priority: i64,
     pub exposure: Exposure,
+    /// Whether a route stands for the router.
+    pub is_routed: bool,
 }
 
 impl<'a> Router<'a> {
@@ -29,6 +31,7 @@ impl<'a> Router<'a> {
             exact_paths: arguments(rule, "Path("),
             priority: priority.unwrap_or(rule.len() as i64),
             exposure: Exposure::Unpublished,
+            is_routed: false,
         }
     }
 
@@ -92,7 +95,38 @@ impl<'a> Router<'a> {
             && self.prefixes().all(|own| other.prefixes().all(|theirs| is_apart(own, theirs)))
     }
 
-    /// Returns whether the exact paths can be matched as prefixes. That is safe if the further requests would
+    /// Returns whether Traefik gives this router requests for which the gateway chooses the route of `other`.
+    pub fn loses_requests_to(&self, other: &Router<'_>) -> bool {
+        let mut paths = Vec::from_iter(self.paths.iter().chain(&self.exact_paths).map(|it| &**it));
+        if paths.is_empty() || self.rule.contains('!') {
+            paths = vec![""];
+        }
+        let meets = |wins_if_longer: bool| {
+            let mut pairs = paths.iter().flat_map(|own| other.prefixes().map(move |it| (own, it)));
+            pairs.any(|(own, theirs)| {
+                theirs.starts_with(own) || (own.starts_with(theirs) && !wins_if_longer)
+            })
+        };
+        let covers = |pattern: &str, host: &str| {
+            pattern.strip_prefix('*').is_some_and(|suffix| host.ends_with(suffix))
+        };
+        let mut hosts = Vec::from_iter(self.hosts.iter().map(|host| host.to_lowercase()));
+        if hosts.is_empty() {
+            hosts.push("*".into());
+        }
+        let loses_on = |theirs: String| {
+            hosts.iter().any(|own| {
+                (*own == theirs && meets(self.is_routed))
+                    || (*own != theirs && covers(own, &theirs) && meets(false))
+                    || (covers(&theirs, own) && !self.is_routed && meets(false))
+            })
+        };
+        other.is_routed
+            && self.priority >= other.priority
+            && other.hosts.iter().map(|host| host.to_lowercase()).any(loses_on)
+    }
+
+/// Returns whether the exact paths can be matched as prefixes. That is safe if the further requests would
     /// otherwise go to a router for which `is_unrestricted` holds.
     pub fn can_widen(
         &self,

@@ -172,7 +172,7 @@ impl Up<'_> {
                 && self.options.local_paths == LocalPaths::Copy
                 && call.api().store.read(has_resumed)
             {
-                return Err(super::pause_has_ended());
+                return Err(super::conversion::pause_has_ended());
             }
             result = Deployment { dry_run: false, ..deployment }.run().await?;
             notes.extend(
@@ -191,6 +191,10 @@ impl Up<'_> {
                 self.response.progress = outcome::current(call, watch).0;
             }
             result.warnings.extend(volumes::problems_of(call, &apps));
+        }
+        if self.request.options.protect {
+            // The client has shown the plan's warnings, and has yet to complete the volumes' settings.
+            (plan.warnings, result.warnings) = Default::default();
         }
         result.notes.splice(..0, notes);
         result.warnings.splice(..0, plan.warnings.into_iter().chain(sent.warnings));

@@ -2,6 +2,7 @@
 //! and the client repeats its request with them (docs/internals/projects.md).
 
 mod commit;
+mod conversion;
 mod paths;
 
 use crate::authorization;
@@ -90,6 +91,10 @@ impl<'a> Up<'a> {
         let (selector, wanted) = (&request.project, &request.options);
         let mut cluster = planning::cluster(call);
         cluster.removes_orphans = wanted.remove_orphans;
+        if wanted.protect && op.dry_run {
+            // The client checks the plan before it pauses the services.
+            cluster.paused = cluster.apps.iter().map(|app| app.id.clone()).collect();
+        }
         let cluster = Arc::new(cluster);
         let opened = open(call, &cluster, selector, op.force).await?;
         let group = group_of(&opened.identity.group);
@@ -113,11 +118,9 @@ impl<'a> Up<'a> {
         } else {
             None
         };
-        let local_paths = opened
-            .identity
-            .local_paths(&cluster, wanted.local_paths.or(in_file), default)
+        let local_paths = opened .identity .local_paths(&cluster, wanted.local_paths.or(in_file), default)
             .map_err(|refusal| match refusal {
-                Refusal::BindsInUse if wanted.protect => pause_has_ended(),
+                Refusal::BindsInUse if wanted.protect => conversion::pause_has_ended(),
                 other => refused(other),
             })?;
         let revision =
@@ -205,6 +208,11 @@ impl<'a> Up<'a> {
             None => Arc::make_mut(&mut self.cluster).use_stored(&self.opened.source),
         }
         let mut draft = self.draft().await?;
+        self.check_conversion(&draft)?;
+        if self.request.options.protect && self.op.dry_run {
+            self.response.plan.warnings = draft.warnings;
+            return Ok(self.response);
+        }
         if self.checkout().is_some() {
             let needs = self.first_needs(&draft);
             if needs != Needs::default() {
@@ -275,12 +283,7 @@ impl<'a> Up<'a> {
     }
 }
 
-fn pause_has_ended() -> ApiError {
-    ApiError::Project(
-        "the services started again during the copy. Nothing was changed. Repeat the command"
-            .into(),
-    )
-}
+
 
 fn refused(refusal: Refusal) -> ApiError {
     translation_error(refusal.into())

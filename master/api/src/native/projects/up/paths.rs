@@ -3,11 +3,10 @@
 use super::{Up, refused};
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::native::projects::local_files::VOLUME_LABEL_WAS_BOUND;
-use crate::{change, relay};
+use crate::relay;
 use bramble_compose::{Cluster, Plan, Refusal};
-use bramble_core::command::{Command, VolumeChange};
-use bramble_core::model::{AppId, LocalPaths, TaskState, VolumeId};
+
+use bramble_core::model::{AppId, LocalPaths, TaskState};
 use bramble_protocol::native::{
     BindRequest, Binding, BoundPath, Checkout, LocalFiles, PathKind, PlannedAction, ProjectPlan,
 };
@@ -78,26 +77,7 @@ impl Up<'_> {
         Ok(())
     }
 
-    /// Removes the volumes of an interrupted change to copy mode. The services have written to their paths since.
-    pub(super) async fn remove_stale_copies(&self) -> Result<bool, ApiError> {
-        let record = self.cluster.record(&self.opened.identity.group);
-        let is_bound = record.is_some_and(|spec| spec.local_paths == LocalPaths::Bind);
-        if !is_bound || self.options.local_paths == LocalPaths::Bind {
-            return Ok(false);
-        }
-        let stale: Vec<VolumeId> = self.call.api().store.read(|state| {
-            let own =
-                state.volumes.iter().filter(|(_, volume)| volume.scope == self.group.as_str());
-            let copies =
-                own.filter(|(_, volume)| volume.labels.contains_key(VOLUME_LABEL_WAS_BOUND));
-            copies.map(|(id, _)| id.clone()).collect()
-        });
-        for id in &stale {
-            let removal = VolumeChange::Remove { id: id.clone(), force: false };
-            change::commit(self.call, Command::ChangeVolume(removal)).await?;
-        }
-        Ok(!stale.is_empty())
-    }
+    
 
     /// Returns the paths that the client must permit on its node. The request has them even if they are permitted,
     /// unless nothing changes and everything runs.
