@@ -210,7 +210,9 @@ fn finish(
     let translation = Translation {
         apps,
         notes,
-        warnings, nested_paths, always_pulled,
+        warnings,
+        nested_paths,
+        always_pulled,
         builds,
         resources,
         schedules,

@@ -129,19 +129,20 @@ async fn run(
         );
     }
     facts::print_notes(&plan.notes, &plan.warnings);
-    if let Some((loaded, source)) = loaded.as_ref().zip(source.clone()) {
-        let check = conversion(source, true);
-        Box::pin(project::deploy(client, Some(loaded), &check, Until::Started)).await?;
+    let mut conversion = loaded.zip(source.map(conversion_check));
+    if let Some((loaded, args)) = &mut conversion {
+        Box::pin(project::deploy(client, Some(loaded), args, Until::Started)).await?;
+        args.options.dry_run = false;
     }
     let changes =
-        plan.restarts || loaded.is_some() || plan.volumes.iter().any(|volume| volume.changes);
+        plan.restarts || conversion.is_some() || plan.volumes.iter().any(|volume| volume.changes);
     if changes && !options.dry_run {
         ensure!(
             options.yes || !stdin().is_terminal() || confirm("Continue?")?,
             "nothing was changed"
         );
-        if let Some((loaded, source)) = loaded.zip(source) {
-            Box::pin(copy_bound_paths(client, &loaded, source, &plan.group)).await?;
+        if let Some((loaded, args)) = &conversion {
+            Box::pin(copy_bound_paths(client, loaded, args, &plan.group)).await?;
             note!(
                 "note: the old directories are kept, and are not used: {}",
                 Vec::from_iter(plan.bound_paths.keys().cloned()).join(", ")
@@ -213,8 +214,9 @@ async fn own_directory(
     Ok(loaded)
 }
 
-fn conversion(source: SourceArgs, dry_run: bool) -> ProjectArgs {
-    let options = DeployOptions { local_paths: Some(LocalPaths::Copy), dry_run, ..<_>::default() };
+fn conversion_check(source: SourceArgs) -> ProjectArgs {
+    let options =
+        DeployOptions { local_paths: Some(LocalPaths::Copy), dry_run: true, ..<_>::default() };
     let selection = Selection { command: Verb::Protect, ..<_>::default() };
     ProjectArgs { force: false, source, options, selection }
 }
@@ -223,10 +225,9 @@ fn conversion(source: SourceArgs, dry_run: bool) -> ProjectArgs {
 async fn copy_bound_paths(
     client: &Client,
     loaded: &Loaded,
-    source: SourceArgs,
+    args: &ProjectArgs,
     project: &str,
 ) -> Result<()> {
-    let args = conversion(source, false);
     let pause = client.download(op::PauseProject::new(project)).await?;
     let mut lines =
         BufReader::new(StreamReader::new(pause.into_data_stream().map_err(io::Error::other)))
@@ -236,7 +237,7 @@ async fn copy_bound_paths(
     if let PauseLine::Failed(reason) = serde_json::from_str(&first)? {
         bail!("{reason}. Nothing was changed");
     }
-    let deployed = project::deploy(client, Some(loaded), &args, Until::Started).await;
+    let deployed = project::deploy(client, Some(loaded), args, Until::Started).await;
     drop(lines);
     let response = deployed.context("failed to copy the bound paths")?;
     Submitted::of_up(&response).wait(client, &WaitArgs::until(Until::Started)).await

@@ -85,7 +85,9 @@ pub fn plan(request: Request<'_>, cluster: &Cluster) -> Result<Plan, TranslateEr
     let Translation {
         apps,
         mut notes,
-        warnings, nested_paths, always_pulled,
+        warnings,
+        nested_paths,
+        always_pulled,
         builds,
         resources,
         schedules,
@@ -97,7 +99,9 @@ pub fn plan(request: Request<'_>, cluster: &Cluster) -> Result<Plan, TranslateEr
         resources,
         builds,
         notes,
-        warnings, nested_paths, always_pulled,
+        warnings,
+        nested_paths,
+        always_pulled,
         protected,
         ..Plan::default()
     };

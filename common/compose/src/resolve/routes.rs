@@ -82,7 +82,11 @@ fn image_port(draft: &AppDraft, cluster: &Cluster) -> Option<u16> {
 
 impl AppDraft {
     /// Returns the service's routers.
-    fn add_routes<'a>(&mut self, traefik: &'a traefik::Labels, context: &Context<'_>) -> Vec<Router<'a>> {
+    fn add_routes<'a>(
+        &mut self,
+        traefik: &'a traefik::Labels,
+        context: &Context<'_>,
+    ) -> Vec<Router<'a>> {
         if let Some(label) = traefik.stream_router() {
             let name = &self.name;
             self.notes.add(format!("{name}: {label} is ignored: publish the port instead"));
@@ -93,7 +97,8 @@ impl AppDraft {
         {
             Ok(routers) => routers,
             Err(error) => {
-                self.route_error = Some(error); return Vec::new();
+                self.route_error = Some(error);
+                return Vec::new();
             }
         };
         let routes = if routers.is_empty() {
@@ -124,7 +129,7 @@ impl AppDraft {
             let rule = (&router.hosts, &router.paths);
             router.is_routed = mapped.iter().any(|(_, route)| (&route.hosts, &route.paths) == rule);
         }
-for (at, route) in mapped {
+        for (at, route) in mapped {
             self.add_route(self.port_index(at), route);
         }
         routers

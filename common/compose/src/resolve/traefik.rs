@@ -16,8 +16,16 @@ const ROUTERS: &str = "traefik.http.routers.";
 const MIDDLEWARES: &str = "traefik.http.middlewares.";
 const SERVICES: &str = "traefik.http.services.";
 const SECTIONS: [&str; 4] = [ROUTERS, MIDDLEWARES, SERVICES, "traefik.http.serverstransports."];
-const ROUTER_OPTIONS: [&str; 8] =
-    ["rule", "rulesyntax", "entrypoints", "middlewares", "service", "priority", "tls", "observability"];
+const ROUTER_OPTIONS: [&str; 8] = [
+    "rule",
+    "rulesyntax",
+    "entrypoints",
+    "middlewares",
+    "service",
+    "priority",
+    "tls",
+    "observability",
+];
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Restrictions {
@@ -183,7 +191,7 @@ impl Labels {
         })
     }
 
-/// Returns the options of a middleware that these labels define.
+    /// Returns the options of a middleware that these labels define.
     fn options(&self, middleware: &str) -> Vec<(&str, &str)> {
         let name = middleware.to_lowercase();
         let prefix = format!("{MIDDLEWARES}{}.", name.trim_end_matches("@docker"));

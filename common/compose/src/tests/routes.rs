@@ -141,7 +141,8 @@ fn a_router_leads_to_the_container_that_defines_its_service() {
 
 #[test]
 fn an_unknown_label_leaves_the_routes_unpublished() {
-    for label in ["routers.a.middleware=sso", "router.a.middlewares=sso", "routers.a.parentrefs=b"] {
+    for label in ["routers.a.middleware=sso", "router.a.middlewares=sso", "routers.a.parentrefs=b"]
+    {
         let (app, translation) = routed("expose: [80]", &[label]);
         assert!(guards(&app).is_empty(), "{label}");
         noted(&translation, &["a.test is not published", "is unknown"]);
@@ -168,10 +169,13 @@ fn a_restricted_router_is_not_bypassed_through_another_service() {
   panel: {{image: x, labels: {{traefik.http.routers.b.rule: '{rule}', traefik.http.routers.b.middlewares: {middleware}}}}}"
         );
         match planned(file(&text, "lab"), &cluster()) {
-            Err(error) => assert!(is_refused && error.to_string().contains("bypass"), "{rule}: {error}"),
+            Err(error) => {
+                assert!(is_refused && error.to_string().contains("bypass"), "{rule}: {error}")
+            }
             Ok(translation) => {
                 assert!(!is_refused, "{rule} {middleware}");
-                let allowed = &translation.apps[1]["labels"]["HAPROXY_0_BACKEND_NETWORK_ALLOWED_ACL"];
+                let allowed =
+                    &translation.apps[1]["labels"]["HAPROXY_0_BACKEND_NETWORK_ALLOWED_ACL"];
                 assert_eq!(allowed == "10.0.0.0/8", rule.contains("PathPrefix"), "{rule}");
             }
         }

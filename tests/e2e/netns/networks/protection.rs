@@ -140,7 +140,9 @@ fn protect_changes_nothing_while_anything_would_stay_on_an_old_path() {
   tool: {image: app, stop_signal: KILL, volumes: ['./tool:/d'], profiles: [tools]}";
     let file = project(node, &[("compose.yaml", text)]).join("compose.yaml");
     let path = file.to_str().unwrap();
-    let words = |line: &'static str| Vec::from_iter(["compose", "-f", path].into_iter().chain(line.split(' ')));
+    let words = |line: &'static str| {
+        Vec::from_iter(["compose", "-f", path].into_iter().chain(line.split(' ')))
+    };
     node.succeeds(&words("--profile tools up -d"));
     let task = node.tasks("shop/db")[0]["id"].clone();
     assert!(node.fails(&words("protect")).contains("/shop/tool binds"));

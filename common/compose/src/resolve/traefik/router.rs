@@ -126,7 +126,7 @@ impl<'a> Router<'a> {
             && other.hosts.iter().map(|host| host.to_lowercase()).any(loses_on)
     }
 
-/// Returns whether the exact paths can be matched as prefixes. That is safe if the further requests would
+    /// Returns whether the exact paths can be matched as prefixes. That is safe if the further requests would
     /// otherwise go to a router for which `is_unrestricted` holds.
     pub fn can_widen(
         &self,

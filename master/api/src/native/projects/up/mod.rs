@@ -118,7 +118,9 @@ impl<'a> Up<'a> {
         } else {
             None
         };
-        let local_paths = opened .identity .local_paths(&cluster, wanted.local_paths.or(in_file), default)
+        let local_paths = opened
+            .identity
+            .local_paths(&cluster, wanted.local_paths.or(in_file), default)
             .map_err(|refusal| match refusal {
                 Refusal::BindsInUse if wanted.protect => conversion::pause_has_ended(),
                 other => refused(other),
@@ -282,8 +284,6 @@ impl<'a> Up<'a> {
         }
     }
 }
-
-
 
 fn refused(refusal: Refusal) -> ApiError {
     translation_error(refusal.into())

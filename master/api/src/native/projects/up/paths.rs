@@ -77,8 +77,6 @@ impl Up<'_> {
         Ok(())
     }
 
-    
-
     /// Returns the paths that the client must permit on its node. The request has them even if they are permitted,
     /// unless nothing changes and everything runs.
     pub(super) fn binds(&self, plan: &Plan, preview: &ProjectPlan) -> Option<BindRequest> {
