@@ -138,7 +138,7 @@ faults! {
         Alert("repository is damaged"), Sh("bramble backup ls | grep damaged"), Advice("restic check --read-data"),
         Sh("export RESTIC_PASSWORD=thorny RESTIC_REPOSITORY=disk RESTIC_CACHE_DIR=cache
             ./restic check --read-data 2>&1 | grep '^restic repair' | PATH=$PWD /bin/sh -e"),
-        Remedy("bramble backup run"), Remedy("bramble backup verify")];
+        Remedy("bramble backup run"), Advice("bramble backup verify"), Sh("bramble backup verify")];
 
     deleted_digest: [Registry("one"), App("web", r#""container": {"docker": {"image": "localhost:5000/app"}}"#), RUNS,
         Sh("bramble stop web --wait"), Stopped("rm -r data/images"), Registry("two"), Sh("bramble start web"),

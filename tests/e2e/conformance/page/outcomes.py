@@ -33,7 +33,7 @@ def edit_job(page: Page, url: str) -> None:
     expect(page.locator("h1 + .badge")).to_have_text("Disabled")
     link(page, "Configuration").click()
     expect(page.locator("pre")).to_contain_text("KEPT")
-    choose(page.locator("main header").first, "Delete")
+    choose(page.locator("main header").first, "Delete…")
     confirm(page, "are disabled: clean")
     expect(row(page, "clean")).to_contain_text("Disabled")
     button(page, "Create job").click()

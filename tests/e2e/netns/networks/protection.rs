@@ -153,11 +153,12 @@ fn protect_changes_nothing_while_anything_would_stay_on_an_old_path() {
 
     std::fs::write(&file, text).unwrap();
     node.succeeds(&words("--profile tools up -d"));
-    node.succeeds(&words("run -d db"));
+    let mut run = node.command(&words("run db")).spawn().unwrap();
     cluster.wait_for("the run's task", || {
         let output = node.bramble(&words("--profile tools protect --dry-run"));
         String::from_utf8_lossy(&output.stderr).contains("wait until it ends").then_some(())
     });
     assert!(node.fails(&words("--profile tools protect")).contains("wait until it ends"));
     assert_eq!(node.tasks("shop/db")[0]["id"], task);
+    run.kill().and_then(|()| run.wait()).unwrap();
 }
