@@ -8,7 +8,7 @@ from playwright.sync_api import Page, expect
 
 
 def look(page: Page, name: str) -> None:
-    """Checks a view. With SCREENSHOTS, also saves it in both themes, and at a phone's width."""
+    """Checks a view. With BRAMBLE_SCREENSHOTS, also saves it in both themes, and at a phone's width."""
     usable(page, name)
     if directory := os.environ.get("BRAMBLE_SCREENSHOTS"):
         for scheme, width in (("dark", 390), ("light", 1280)):
@@ -59,7 +59,7 @@ def fail_deployment(page: Page, url: str) -> None:
 
 def protect(page: Page, url: str) -> None:
     go(page, "Nodes")
-    button(page, "What if?").click()
+    button(page, "What if").click()
     expect(page.get_by_role("dialog").get_by_role("link", name="Protect").first).to_be_visible()
     look(page, "what-if")
     page.get_by_role("dialog").get_by_role("link", name="Protect").first.click()
