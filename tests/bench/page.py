@@ -37,7 +37,7 @@ def measure(lab, rows, change):
     paint, delay = statistics.median(paints), statistics.median(delays)
     rows.append(("web UI: first paint with all these apps", f"{paint:.0f} ms", "<= 300 ms"))
     rows.append(("  from a change's request until an open tab shows it", f"{delay:.0f} ms", "<= 200 ms"))
-    rows.append(("  first load, compressed", f"{first_load_bytes(url) / 1e3:.0f} kB", "<= 100 kB"))
+    rows.append(("  first load, compressed", f"{first_load_bytes(url) / 1e3:.0f} kB", "< 50 kB"))
     before, used = memory(host), share(host, lambda: time.sleep(WATCHED_S))
     stop = threading.Event()
     sockets = [open_tab(host) for _ in range(PAGES)]

@@ -216,6 +216,10 @@ pub enum Object {
     Setting,
     Grant,
     Backup,
+    BackupSchedule,
+    Snapshot,
+    Middleware,
+    Role,
 }
 
 impl Activity {

@@ -91,7 +91,7 @@ async function submit(form) {
   const { method = '', path = '', body = '' } = form.dataset;
   const values = new FormData(form);
   const url = path.replace(/\{(\w+)\}/g, (_, name) => encodeURIComponent(String(values.get(name))));
-  const title = form.closest('dialog')?.ariaLabel ?? document.title;
+  const title = form.closest('dialog')?.ariaLabel ?? one('h1').textContent;
   const filled = () => JSON.stringify(fill(JSON.parse(body), values, /[?&]merge=true/.test(path) ? null : undefined));
   const raw = /^"\{=(\w+)\}"$/.exec(body)?.[1];
   clearErrors(form);

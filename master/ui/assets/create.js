@@ -334,7 +334,7 @@ async function submit() {
   let failure = check(true);
   if (!failure && (!edited || (await review()))) {
     const [method, path] = target();
-    const result = await act(document.title, method, path, json.value);
+    const result = await act(one('h1').textContent, method, path, json.value);
     failure = result.failure;
     if (result.value) {
       isDirty = false;

@@ -176,7 +176,7 @@ async function submit() {
   const body = JSON.stringify({ basis, files: valuesOf('files'), variables: valuesOf('variables') });
   const planned = await send('PUT', `${path}?dryRun=true`, body);
   if (!planned.value || !(await review(planned.value))) return showFailure(planned.failure);
-  const { value, failure } = await act(document.title, 'PUT', path, body);
+  const { value, failure } = await act(one('h1').textContent, 'PUT', path, body);
   if (!value) return showFailure(failure);
   isDirty = false;
   return location.assign(`/ui/apps/${encode(value.changes[0].id.split('/')[1])}`);

@@ -164,6 +164,10 @@ fn name_of(t: Language, object: Object, name: &str) -> String {
         Object::Setting => t.noun_setting(),
         Object::Grant => t.grant(),
         Object::Backup => t.backup(),
+        Object::BackupSchedule => t.noun_backup_schedule(),
+        Object::Snapshot => t.noun_snapshot(),
+        Object::Middleware => t.noun_middleware(),
+        Object::Role => t.role(),
     };
     format!("{kind} {name}").trim_end().into()
 }

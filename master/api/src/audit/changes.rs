@@ -29,7 +29,13 @@ const CHANGES: &[(&Endpoint, Verb, Object)] = &[
     (op::RevokeToken::ENDPOINT, Verb::Deleted, Object::Token),
     (op::RevokeOwnToken::ENDPOINT, Verb::Deleted, Object::Token),
     (op::ChangeSettings::ENDPOINT, Verb::Changed, Object::Setting),
-    (op::ChangeGrants::ENDPOINT, Verb::Changed, Object::Grant),
+    (op::TakeSnapshot::ENDPOINT, Verb::Created, Object::Snapshot),
+    (op::RemoveSnapshot::ENDPOINT, Verb::Deleted, Object::Snapshot),
+    (op::PutMiddleware::ENDPOINT, Verb::Changed, Object::Middleware),
+    (op::RemoveMiddleware::ENDPOINT, Verb::Deleted, Object::Middleware),
+    (op::PutRole::ENDPOINT, Verb::Changed, Object::Role),
+    (op::ChangeBackupSchedule::ENDPOINT, Verb::Changed, Object::BackupSchedule),
+    (op::RemoveBackupSchedule::ENDPOINT, Verb::Deleted, Object::BackupSchedule),
     (op::RequestBackup::ENDPOINT, Verb::Started, Object::Backup),
     (op::PutJob::ENDPOINT, Verb::Changed, Object::Workload),
     (op::ChangeJob::ENDPOINT, Verb::Changed, Object::Workload),
@@ -72,7 +78,9 @@ pub(super) fn effect(state: &State, endpoint: &Endpoint, target: &RouteMatch) ->
     let within = |path: AppId, name| Record { path: Some(path), ..changed(name) };
     Some(Effect::Own(match object {
         Object::Node => changed(node()).on(&node()),
-        Object::Volume => within(AppId::new(&volume()?.scope), volume()?.name.clone()),
+        Object::Volume | Object::Snapshot => {
+            within(AppId::new(&volume()?.scope), volume()?.name.clone())
+        }
         Object::Workload => within(JobName::new(first).path(), first.into()),
         Object::Secret => within(AppId::new(format!("/{first}")), first.into()),
         _ => changed(target.params.joined()),

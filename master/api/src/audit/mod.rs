@@ -193,6 +193,12 @@ pub(crate) fn record_services<'a>(
     }
 }
 
+/// Records a change of an object that only the request's body names, in place of the request.
+pub(crate) fn record_change(call: &RequestContext, verb: Verb, object: Object, name: String) {
+    call.audit.omit();
+    record(call, actor(call), Record::new(Activity::Changed { verb, object, name }));
+}
+
 /// Records what has happened to an item for each of its apps, in place of the request.
 pub(crate) fn record_item(call: &RequestContext, verb: Verb, item: &DataItem) {
     call.audit.omit();

@@ -8,6 +8,7 @@ use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::model::{GRANTS_MAX, Grant};
 use bramble_core::remedy::{Operation, Remedy};
+use bramble_protocol::journal::{Object, Verb};
 use bramble_protocol::native::{GrantChange, GrantView};
 
 pub(crate) fn list(call: &RequestContext) -> Result<Vec<GrantView>, ApiError> {
@@ -41,9 +42,12 @@ pub(crate) async fn change(call: &RequestContext, body: Body) -> Result<(), ApiE
     if !add.is_empty() && all.values().flatten().count() + add.len() > GRANTS_MAX {
         return Err(invalid("add", format!("a cluster has at most {GRANTS_MAX} grants")));
     }
-    call.audit.mention(group.as_str());
-    add.iter().for_each(|grant| call.audit.mention(&format!("+{grant}")));
-    remove.iter().for_each(|grant| call.audit.mention(&format!("-{grant}")));
+    let added = add.iter().map(|grant| (Verb::Created, grant));
+    let changes = added.chain(remove.iter().map(|grant| (Verb::Deleted, grant)));
+    let changes = Vec::from_iter(changes.map(|(verb, grant)| (verb, format!("{grant} ({group})"))));
     change::commit(call, Command::ChangeGrants { group, add, remove }).await?;
+    for (verb, name) in changes {
+        crate::audit::record_change(call, verb, Object::Grant, name);
+    }
     Ok(())
 }

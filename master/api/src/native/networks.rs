@@ -13,6 +13,7 @@ use bramble_core::model::{
 };
 use bramble_core::services::{self, Readiness};
 use bramble_master::propose::ProposeError;
+use bramble_protocol::journal::{Object, Verb};
 use bramble_protocol::native::{
     MemberInstance, NetworkMember, NetworkTask, NetworkView, Networks, NewNetwork,
 };
@@ -46,6 +47,7 @@ pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<NetworkV
     let NewNetwork { name, internal, labels } = network;
     change::commit(call, Command::CreateNetwork { name: name.clone(), internal, labels }).await?;
     tracing::info!(name, "network created");
+    crate::audit::record_change(call, Verb::Created, Object::Network, name.clone());
     find(call, &name)
 }
 

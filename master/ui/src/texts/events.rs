@@ -25,6 +25,9 @@ texts! {
     event_stopped_by(user): "was stopped by {user}.", "{user}이(가) 중지했습니다.", "由 {user} 停止。", "を {user} が停止しました。";
     event_task_unreachable(node): "lost contact with its task on {node}.", "{node}의 태스크와 연결이 끊겼습니다.", "与 {node} 上的任务失去联系。", "は {node} 上のタスクと通信できなくなりました。";
     event_undrained_by(user): "was opened for tasks again by {user}.", "{user}이(가) 드레인을 해제했습니다.", "由 {user} 恢复调度。", "のドレインを {user} が解除しました。";
+    noun_backup_schedule: "The backup schedule", "백업 일정", "备份计划", "バックアップスケジュール";
+    noun_middleware: "Middleware", "미들웨어", "中间件", "ミドルウェア";
+    noun_snapshot: "A snapshot of", "스냅샷:", "快照：", "スナップショット:";
     noun_data: "Data of", "데이터", "数据", "データ";
     noun_network: "Network", "네트워크", "网络", "ネットワーク";
     noun_setting: "Setting", "설정", "设置", "設定";

@@ -20,7 +20,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
             @for agent in context.nodes() { option selected[request.get("node") == agent.name] { (agent.name) } }
         }
         @for (name, label) in [("since", t.logs_since()), ("until", t.logs_until())] {
-            input type="datetime-local" name=(name) value=(request.get(name)) aria-label=(label) title=(label);
+            label.check { (label) input type="datetime-local" name=(name) value=(request.get(name)); }
         }
         select name="severity" aria-label=(t.severity()) {
             @for (value, label) in severities { option value=(value) selected[request.get("severity") == value] { (label) } }

@@ -45,6 +45,6 @@ pub fn plan(t: Language, plan: &ProtectionPlan) -> String {
     format::document(html! { div.stack {
         @if table.is_empty() { p.muted { (t.no_volumes()) } } @else { (table.finish(t)) }
         @for warning in &plan.warnings { p.banner.warn { (untranslated(warning)) } }
-        ul { @for note in &plan.notes { li { (untranslated(note)) } } }
+        @for note in &plan.notes { p.muted { (untranslated(note)) } }
     } })
 }

@@ -99,7 +99,10 @@ def find_events(page: Page, url: str) -> None:
     page.goto(f"{url}/ui/events?node=agent1&user=ann")
     expect(page.locator("ol.events")).to_contain_text("agent1 was drained by ann")
     page.goto(f"{url}/ui/events")
-    expect(page.locator("ol.events")).not_to_contain_text("/drain")
+    events = page.locator("ol.events")
+    expect(events).to_contain_text("A snapshot of shop_data was created by ann")
+    expect(events).to_contain_text("Grant port:443 (/shop) was deleted by ann")
+    expect(events).not_to_contain_text("/drain")
     look(page, "events")
 
 

@@ -28,8 +28,8 @@ fn voters(call: &RequestContext) -> usize {
 fn manual_failover(voters: usize) -> Option<String> {
     (voters < FAILOVER_VOTERS_MIN).then(|| {
         format!(
-            "failover is manual, because the cluster has {voters} voter(s), and needs {FAILOVER_VOTERS_MIN} to keep its \
-             quorum without a node. After a loss, run `bramble volume failover`"
+            "failover is manual, because the cluster needs {FAILOVER_VOTERS_MIN} voters to keep its quorum without a node, and \
+             has {voters}. After a loss, fail each volume over yourself"
         )
     })
 }
@@ -186,7 +186,7 @@ pub(crate) async fn protect(
     if !(plan.volumes.is_empty() && plan.bound_paths.is_empty()) {
         plan.notes.push(format!(
             "a failover loses the writes since the last replication round, which by default is up to {} minutes. \
-             Shorten that with `bramble volume update NAME --interval 30s`",
+             A volume's interval sets that",
             REPLICATION_INTERVAL_DEFAULT_MS / 60_000
         ));
     }

@@ -6,6 +6,7 @@ use crate::call::RequestContext;
 use crate::change;
 use crate::error::ApiError;
 use crate::native::agents;
+use bramble_protocol::journal::{Object, Verb};
 
 use bramble_core::command::{Command, NewVolume, Rejection, VolumeChange};
 use bramble_core::level::Gate;
@@ -143,7 +144,10 @@ pub(crate) async fn create(
     call: &RequestContext,
     settings: VolumeSettings,
 ) -> Result<VolumeView, ApiError> {
-    create_for(call, settings, 0).await
+    let name = settings.name.clone().unwrap_or_default();
+    let volume = create_for(call, settings, 0).await?;
+    crate::audit::record_change(call, Verb::Created, Object::Volume, name);
+    Ok(volume)
 }
 
 async fn create_for(
