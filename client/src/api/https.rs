@@ -5,6 +5,7 @@ use bramble_io::{AnyCertificate, certificate_pem};
 use bramble_protocol::ROUTE_CERTIFICATE_NAME;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -25,15 +26,7 @@ fn io_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::E
 /// The certificate is signed by another CA, or the handshake fails.
 pub async fn handshake(stream: TcpStream, ca: &str) -> io::Result<TlsStream<TcpStream>> {
     let certificate = CertificateDer::from_pem_slice(ca.as_bytes()).map_err(io_error)?;
-    connect(stream, Arc::new(verifier_for_ca(certificate)?)).await
-}
-
-fn verifier_for_ca(ca: CertificateDer<'_>) -> io::Result<AnyNameVerifier> {
-    let mut roots = RootCertStore::empty();
-    roots.add(ca.into_owned()).map_err(io_error)?;
-    let provider = bramble_io::tls_provider();
-    let chain = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build();
-    Ok(AnyNameVerifier(chain.map_err(io_error)?))
+    connect(stream, Arc::new(AnyNameVerifier::Ca(certificate))).await
 }
 
 /// Returns whether the peer's certificate is valid for one of these names.
@@ -53,22 +46,25 @@ pub fn successor(stream: &TlsStream<TcpStream>, known_ca: &str) -> Option<String
     let (node, chain) = stream.get_ref().1.peer_certificates()?.split_first()?;
     let last = chain.last().filter(|last| **last != known_ca)?;
     let name = ServerName::IpAddress(stream.get_ref().0.peer_addr().ok()?.ip().into());
-    let verifier = verifier_for_ca(last.clone()).ok()?;
+    let verifier = AnyNameVerifier::Ca(last.clone().into_owned());
     verifier.verify_server_cert(node, chain, &name, &[], UnixTime::now()).ok()?;
     Some(certificate_pem(last))
 }
 
-/// Returns the CA (PEM) that a node presents, if it has the given fingerprint.
+/// Starts TLS with a node whose CA has the given fingerprint. Also returns that CA (PEM).
 ///
 /// # Errors
 /// The fingerprint differs, or the handshake fails.
-pub async fn fetch_pinned_ca(stream: TcpStream, expected: &str) -> io::Result<String> {
-    let ca = fetch_unverified_ca(stream).await?;
-    if is_fingerprint(&ca, expected) {
-        Ok(certificate_pem(&ca))
-    } else {
-        Err(io_error(format!("the CA's fingerprint is {}", fingerprint(&ca))))
-    }
+pub async fn handshake_pinned(stream: TcpStream, expected: &str) -> io::Result<(TlsStream<TcpStream>, String)> {
+    let verifier = Arc::new(AnyNameVerifier::Fingerprint(expected.into()));
+    let stream = connect(stream, verifier).await.map_err(|error| {
+        match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(Error::General(reason)) => io_error(reason.clone()),
+            _ => error,
+        }
+    })?;
+    let ca = certificate_pem(&presented_ca(&stream)?);
+    Ok((stream, ca))
 }
 
 /// Returns whether a certificate (DER) has the given fingerprint, ignoring formatting.
@@ -85,6 +81,10 @@ pub fn is_fingerprint(certificate: &[u8], expected: &str) -> bool {
 /// The TLS handshake fails.
 pub async fn fetch_unverified_ca(stream: TcpStream) -> io::Result<CertificateDer<'static>> {
     let stream = connect(stream, Arc::new(AnyCertificate(bramble_io::tls_provider()))).await?;
+    presented_ca(&stream)
+}
+
+fn presented_ca(stream: &TlsStream<TcpStream>) -> io::Result<CertificateDer<'static>> {
     let last = stream.get_ref().1.peer_certificates().and_then(|chain| chain.last());
     last.map(|last| last.clone().into_owned())
         .ok_or_else(|| io_error("the node presented no CA certificate"))
@@ -109,7 +109,31 @@ async fn connect(
 /// Accepts any certificate of the CA that is not a route's, because nodes may be reached by names that are not in
 /// their certificates.
 #[derive(Debug)]
-struct AnyNameVerifier(Arc<WebPkiServerVerifier>);
+enum AnyNameVerifier {
+    Ca(CertificateDer<'static>),
+    /// The CA is the last certificate that the node presents.
+    Fingerprint(String),
+}
+
+impl AnyNameVerifier {
+    fn chain_verifier(&self, presented: &CertificateDer<'_>) -> Result<Arc<WebPkiServerVerifier>, Error> {
+        let ca = match self {
+            Self::Ca(ca) => ca.clone(),
+            Self::Fingerprint(expected) if is_fingerprint(presented, expected) => presented.clone().into_owned(),
+            Self::Fingerprint(_) => {
+                return Err(Error::General(format!("the CA's fingerprint is {}", fingerprint(presented))));
+            }
+        };
+        let mut roots = RootCertStore::empty();
+        roots.add(ca)?;
+        let builder = WebPkiServerVerifier::builder_with_provider(roots.into(), bramble_io::tls_provider());
+        builder.build().map_err(|error| Error::General(error.to_string()))
+    }
+}
+
+fn algorithms() -> WebPkiSupportedAlgorithms {
+    bramble_io::tls_provider().signature_verification_algorithms
+}
 
 impl ServerCertVerifier for AnyNameVerifier {
     fn verify_server_cert(
@@ -124,7 +148,8 @@ impl ServerCertVerifier for AnyNameVerifier {
         if has_name(end_entity, ROUTE_CERTIFICATE_NAME) {
             return Err(Error::InvalidCertificate(InvalidPurpose));
         }
-        match self.0.verify_server_cert(end_entity, intermediates, name, ocsp, now) {
+        let chain = self.chain_verifier(intermediates.last().unwrap_or(end_entity))?;
+        match chain.verify_server_cert(end_entity, intermediates, name, ocsp, now) {
             // The chain is checked before the name.
             Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
                 Ok(ServerCertVerified::assertion())
@@ -139,7 +164,7 @@ impl ServerCertVerifier for AnyNameVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, certificate, signature)
+        rustls::crypto::verify_tls12_signature(message, certificate, signature, &algorithms())
     }
 
     fn verify_tls13_signature(
@@ -148,10 +173,10 @@ impl ServerCertVerifier for AnyNameVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, certificate, signature)
+        rustls::crypto::verify_tls13_signature(message, certificate, signature, &algorithms())
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
+        algorithms().supported_schemes()
     }
 }

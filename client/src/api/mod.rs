@@ -272,14 +272,16 @@ impl Client {
                     variable: FINGERPRINT_VARIABLE,
                     source,
                 };
-                let fetch = || async {
-                    let stream = bramble_io::connect(address).await.map_err(unreachable)?;
-                    https::fetch_pinned_ca(stream, fingerprint).await.map_err(mismatch)
-                };
-                let ca = self.session.pinned_ca.get_or_try_init(fetch).await?;
+                
                 let stream = bramble_io::connect(address).await.map_err(unreachable)?;
                 keep_alive(&stream);
-                let stream = https::handshake(stream, ca).await.map_err(mismatch)?;
+                let stream = if let Some(ca) = self.session.pinned_ca.get() {
+                    https::handshake(stream, ca).await.map_err(mismatch)?
+                } else {
+                    let (stream, ca) = https::handshake_pinned(stream, fingerprint).await.map_err(mismatch)?;
+                    self.session.pinned_ca.get_or_init(|| ca);
+                    stream
+                };
                 Connection::over(stream, address.clone(), None).await
             }
         }

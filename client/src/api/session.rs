@@ -14,7 +14,7 @@ use serde_json::Value;
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::OnceCell;
+use std::sync::OnceLock;
 use tokio::time::timeout;
 
 /// How long the search for a moved API delays the error about a node that is not running.
@@ -27,8 +27,8 @@ pub(super) struct Session {
     /// Whether this command has moved the API. A search would find the old port until the node restarts.
     has_moved_api: AtomicBool,
     pub idle: Pool,
-    /// The CA that has the fingerprint of a client without a login.
-    pub pinned_ca: OnceCell<String>,
+    /// The CA that has the fingerprint of a client without a login. It stays valid if the keys are rotated meanwhile.
+    pub pinned_ca: OnceLock<String>,
 }
 
 /// The login in use, and the node that was last connected to.

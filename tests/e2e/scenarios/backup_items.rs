@@ -168,6 +168,7 @@ fn unusual_files_return_from_a_repository_and_its_damage_is_found() {
     node.api("POST", "/v1/bramble/restore/item", Some(r#"{"item": "shop_plain"}"#)).expect(200);
     assert_eq!(node.shell("shop/web", "cat /b/hard"), "one\n");
 
+    assert!(here(node, "stop").status().unwrap().success());
     std::fs::rename(&files, node.root().join("away")).unwrap();
     let warning = here(node, "up -d").output().unwrap().stderr;
     assert!(String::from_utf8_lossy(&warning).contains("is missing, and starts empty"));
