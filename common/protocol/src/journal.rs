@@ -196,6 +196,7 @@ pub enum Verb {
     Restored,
     GivenUp,
     Protected,
+    Recovered,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -220,6 +221,7 @@ pub enum Object {
     Snapshot,
     Middleware,
     Role,
+    Project,
 }
 
 impl Activity {

@@ -60,17 +60,21 @@ impl Api {
     /// Returns the alerts that this node must report without being asked: all of them on the leader,
     /// and the outage on a master without one.
     pub async fn alerts_to_report(&self) -> Option<Vec<Alert>> {
-        let route = self.masters.leader_route().borrow().clone();
-        match route {
-            LeaderRoute::Local { .. } | LeaderRoute::NoLeader => Some(self.alerts().await),
-            // A follower that cannot win a pre-vote starts no election, and so keeps naming its last leader.
-            LeaderRoute::Remote(_) if !self.hears_from_leader() => Some(self.alerts().await),
-            LeaderRoute::Remote(_) | LeaderRoute::Masters(_) => None,
-        }
+        let leads = matches!(*self.masters.leader_route().borrow(), LeaderRoute::Local { .. });
+        if leads || self.lacks_leader() { Some(self.alerts().await) } else { None }
     }
 
-    fn hears_from_leader(&self) -> bool {
-        self.roster().is_some_and(|roster| roster.membership.hears_from_leader())
+    /// Returns whether this node is a master that has no leader.
+    pub(crate) fn lacks_leader(&self) -> bool {
+        let route = self.masters.leader_route().borrow().clone();
+        match route {
+            LeaderRoute::NoLeader => true,
+            // A follower that cannot win a pre-vote starts no election, and so keeps naming its last leader.
+            LeaderRoute::Remote(_) => {
+                !self.roster().is_some_and(|roster| roster.membership.hears_from_leader())
+            }
+            LeaderRoute::Local { .. } | LeaderRoute::Masters(_) => false,
+        }
     }
 
     fn own_subject(&self) -> AlertSubject {

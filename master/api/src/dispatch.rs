@@ -141,7 +141,13 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         *request.uri_mut() = stripped_uri;
     }
     let to_login = web_ui::redirect_to_login(&request);
-    let mut reply = serve(shared, origin, request).await.unwrap_or_else(|error| error.reply());
+    let form_language = web_ui::form_language(&request);
+    let mut reply = match (serve(shared, origin, request).await, form_language) {
+        (Err(error), Some(language)) if error.status() == StatusCode::SERVICE_UNAVAILABLE => {
+            web_ui::unavailable(language, &error)
+        }
+        (result, _) => result.unwrap_or_else(|error| error.reply()),
+    };
     if reply.status() != StatusCode::UNAUTHORIZED {
         return Ok(reply);
     }

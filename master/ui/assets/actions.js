@@ -56,6 +56,7 @@ function notifyOnRemoval(form, title, failure) {
   const dialog = form.closest('dialog');
   if (dialog) observer.observe(document.body, { childList: true, subtree: true });
   dialog?.addEventListener('close', () => observer.disconnect(), { once: true });
+  form.addEventListener('submit', () => observer.disconnect(), { once: true });
   check();
 }
 
@@ -99,6 +100,10 @@ async function submit(form) {
   const { value, failure } = await act(title, method, url, raw ? String(values.get(raw)) : filled());
   form.ariaBusy = null;
   if (failure) {
+    const named = Array.from(path.matchAll(/\{(\w+)\}/g), ([, name]) => name);
+    const slashed = named.find((name) => String(values.get(name)).includes('/'));
+    if (slashed && failure.message === 'URI not found')
+      failure.fields = [{ path: slashed, message: one('#notice').dataset.hasSlash }];
     notifyOnRemoval(form, title, failure);
     showInForm(form, failure);
   }

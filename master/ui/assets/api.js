@@ -3,6 +3,7 @@ import { confirm, one } from './dom.js';
 
 // The API is served below the UI's path because the cookie is limited to it: apps on other ports must not receive it.
 export const API = '/ui/api';
+const UNLOAD_MS = 1000;
 
 /** @typedef {{ message: string, fields: { path: string, message: string }[], steps?: object[] }} Failure */
 /** @typedef {{ value?: any, failure?: Failure }} Result Both are absent if the user has cancelled. */
@@ -18,7 +19,7 @@ export const socketUrl = (path) => location.origin.replace('http', 'ws') + path;
 
 /** @param {Response | null} response @returns {Promise<Failure>} */
 export async function failureOf(response) {
-  const { offline, expired, invalidName } = one('#notice').dataset;
+  const { offline, expired, invalidName, invalidJobName } = one('#notice').dataset;
   if (!response || response.status === 401) return { message: response ? expired : offline, fields: [] };
   const body = await response.json().catch(() => ({}));
   /** @type {any[]} */
@@ -27,6 +28,7 @@ export async function failureOf(response) {
   const describe = (/** @type {string[]} */ errors) =>
     (errors.length > 1 ? errors.filter((error) => !error.startsWith('error.')) : errors)
       .map((error) => (error.startsWith('must fully match regular expression') ? invalidName : error))
+      .map((error) => (error.includes('Allowed names:') ? invalidJobName : error))
       .join('; ');
   const fields = details.map(({ path, errors = [] }) => ({ path, message: describe(errors) }));
   const message = [body.message ?? response.statusText, typeof body.details === 'string' && body.details]
@@ -44,6 +46,8 @@ export async function failureOf(response) {
 export async function send(method, path, body, type = 'application/json') {
   const headers = { 'Content-Type': type, Accept: 'application/json' };
   const response = await fetch(API + path, { method, headers, body }).catch(() => null);
+  // A reload also aborts the request, and ends this script before it can blame the cluster.
+  if (!response) await new Promise((resolve) => setTimeout(resolve, UNLOAD_MS));
   if (response?.ok) return { value: (await response.json().catch(() => null)) ?? {} };
   const refusal = await response
     ?.clone()

@@ -146,6 +146,8 @@ export function showError(place, text) {
   place.setAttribute('aria-invalid', 'true');
   place.setAttribute('aria-describedby', error.id);
   const row = field.parentElement?.matches('.fields') ? field.parentElement : field;
+  const label = place.closest('label')?.firstChild;
+  if (row !== field && label instanceof Text) error.prepend(`${label.data}: `);
   return row.appendChild(error);
 }
 

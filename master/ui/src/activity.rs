@@ -31,14 +31,14 @@ pub fn events_query(request: Request<'_>) -> Option<(JournalFilter, usize)> {
             let severity = request.get("severity").parse().unwrap_or_default();
             // The browser sends its local time, and that zone's offset in minutes.
             let offset_ms = request.get("offset").parse::<i16>().map_or(0, i64::from) * 60_000;
-            let time = |name| {
+            let time = |name, seconds: &str| {
                 Some(Time(
-                    timestamp::parse(&format!("{}:00.000Z", parameter(name)?))?
+                    timestamp::parse(&format!("{}:{seconds}Z", parameter(name)?))?
                         .0
                         .saturating_add_signed(-offset_ms),
                 ))
             };
-            let (since, until) = (time("since"), time("until"));
+            let (since, until) = (time("since", "00.000"), time("until", "59.999"));
             Some((
                 JournalFilter {
                     text: parameter("q"),
@@ -152,7 +152,7 @@ fn subject(t: Language, state: &State, record: &Record) -> (String, Option<Strin
 
 fn name_of(t: Language, object: Object, name: &str) -> String {
     let kind = match object {
-        Object::Node | Object::Workload => return name.into(),
+        Object::Node | Object::Workload | Object::Project => return name.into(),
         Object::Volume => t.noun_volume(),
         Object::Data => t.noun_data(),
         Object::Secret => t.secret(),
@@ -186,6 +186,7 @@ fn done_by(t: Language, verb: Verb, user: String) -> String {
         Verb::Restored => t.event_restored(user),
         Verb::GivenUp => t.event_given_up(user),
         Verb::Protected => t.event_protected(user),
+        Verb::Recovered => t.event_recovered(user),
     }
 }
 

@@ -46,7 +46,7 @@ pub fn list(context: &Context<'_>, alerts: &[&Alert]) -> Markup {
         li.alert.(tone.class()) data-key=(url) data-kind=(alert.kind.name()) {
             (icon(tone.class()))
             div { h3 { (title) } p.muted { (detail) (remedy(context, alert)) } }
-            a.button href=(url) { (label) }
+            @if !remedies::opens(context.request, context.state, &alert.remedy, &url) { a.button href=(url) { (label) } }
         }
     } } }
 }
@@ -99,6 +99,7 @@ fn of_app(context: &Context<'_>, health: &Health<'_>, problem: Problem<'_>) -> M
                     @if holds_data {
                         (t.data_on_offline_node(&name))
                     } @else { (t.awaits_replacement()) }
+                    (unavailable_volumes(context, health))
                 },
                 action: (t.view_node(), links::node_url(node.as_str())),
             }
@@ -112,7 +113,7 @@ fn of_app(context: &Context<'_>, health: &Health<'_>, problem: Problem<'_>) -> M
         Problem::Unschedulable => Message {
             tone,
             title: t.is_unschedulable(id),
-            detail: obstacles(context, health),
+            detail: html! { (obstacles(context, health)) (unavailable_volumes(context, health)) },
             action: view_app,
         },
         Problem::AwaitingPromotion => Message {
@@ -122,6 +123,19 @@ fn of_app(context: &Context<'_>, health: &Health<'_>, problem: Problem<'_>) -> M
             action: view_app,
         },
     }
+}
+
+/// Repeats the alerts of the volumes for which an app waits, because their remedies start it.
+fn unavailable_volumes(context: &Context<'_>, health: &Health<'_>) -> Markup {
+    let own = context.snapshot.alerts.iter().filter(|alert| {
+        matches!(alert.subject, AlertSubject::Volume(_))
+            && alert.kind != AlertKind::VolumeDegraded
+            && alert.subject.concerns(context.state, &health.record.app)
+    });
+    html! { @for alert in own {
+        span.step { (alert.subject.name()) ": " (untranslated(&alert.what)) }
+        (remedies::buttons(context.request, context.state, &alert.remedy))
+    } }
 }
 
 fn crashing(context: &Context<'_>, health: &Health<'_>) -> Message {

@@ -30,7 +30,8 @@ pub fn page(context: &Context<'_>, view: View) -> String {
                 }
                 div #notice .card.pad role="alert" hidden data-expired=(t.session_expired())
                     data-offline=(t.no_response()) data-done=(t.done()) data-pending=(t.in_progress())
-                    data-interrupted=(t.interrupted()) data-missing=(t.control_missing()) data-invalid-name=(t.invalid_name()) {}
+                    data-interrupted=(t.interrupted()) data-missing=(t.control_missing()) data-invalid-name=(t.invalid_name())
+                    data-invalid-job-name=(t.invalid_job_name()) data-has-slash=(t.has_slash()) {}
                 dialog #confirm .card aria-labelledby="confirm-title" data-locked=(t.confirm_force())
                     data-override=(t.override_deployment()) data-test-failed=(t.test_failed())
                     data-save-anyway=(t.save_anyway()) data-changed=(t.changed_meanwhile()) data-overwrite=(t.overwrite()) {

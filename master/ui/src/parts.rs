@@ -97,7 +97,7 @@ pub fn masters(t: Language, masters: &[MasterView]) -> String {
                 html! { (master.name) },
                 if is_online { badge(Tone::Ok, t.online()) } else { badge(Tone::Bad, t.offline()) },
                 html! { (role) },
-                html! { code { (master.addresses.first().map_or("", String::as_str)) } },
+                html! { code.address { (master.addresses.first().map_or("", String::as_str)) } },
             ],
         );
     }

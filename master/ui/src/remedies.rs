@@ -70,11 +70,21 @@ pub(crate) fn steps(request: Request<'_>, state: &State, remedy: &Remedy) -> Mar
 
 /// Renders only the buttons, for a problem that is explained in other words.
 pub(crate) fn buttons(request: Request<'_>, state: &State, remedy: &Remedy) -> Markup {
-    let is_diagnosis = |it: &&Operation| matches!(it, Operation::Why { .. } | Operation::Doctor);
+    
     let operations = remedy.operations().filter(|operation| !is_diagnosis(operation));
     let all =
         Vec::from_iter(operations.filter_map(|it| Some((permitted(request, state, it)?, it))));
     html! { @if !all.is_empty() { span.step { @for (control, operation) in &all { (button(control, operation)) " " } } } }
+}
+
+/// Returns whether one of a remedy's buttons only opens this page.
+pub(crate) fn opens(request: Request<'_>, state: &State, remedy: &Remedy, url: &str) -> bool {
+    let operations = remedy.operations().filter(|it| !is_diagnosis(it));
+    operations.filter_map(|it| permitted(request, state, it)).any(|control| control.url == url)
+}
+
+fn is_diagnosis(operation: &Operation) -> bool {
+    matches!(operation, Operation::Why { .. } | Operation::Doctor)
 }
 
 fn button(control: &Control, operation: &Operation) -> Markup {

@@ -139,19 +139,19 @@ fn the_web_ui_shows_stored_outcomes_and_their_users() {
 }
 
 #[e2e(full, slots = 4, seconds = 90)]
-fn the_web_ui_recovers_a_lost_quorum() {
+fn the_web_ui_recovers_a_lost_quorum_on_a_follower() {
     let browser = Client::browser();
     let mut cluster = Cluster::form(3, 0);
     add_user(cluster.lab.node(0), "ann", "admin");
     add_user(cluster.lab.node(0), "joe", "operate");
-    let app = json!({"cmd": "exec sleep 1000", "cpus": 0.1, "mem": 16, "constraints": [["hostname", "IS", "master1"]]});
+    let last = (cluster.leader_among(&[0, 1, 2]) + 1) % 3;
+    let pin = ["hostname", "IS", &cluster.lab.node(last).name];
+    let app = json!({"cmd": "exec sleep 1000", "cpus": 0.1, "mem": 16, "constraints": [pin]});
     cluster.write(&[0], "PUT", "/v2/apps/web", &app.to_string());
-    let task = cluster.lab.node(0).running("web", 1)[0]["id"].clone();
-    cluster.lab.power_off(1);
-    cluster.lab.power_off(2);
-    cluster
-        .wait_for("the loss of the quorum", || cluster.leader_seen_by(0).is_none().then_some(()));
-    browser.run(cluster.lab.node(0), "recovery.py");
-    assert_eq!(cluster.lab.node(0).running("web", 1)[0]["id"], task);
-    cluster.write(&[0], "PUT", "/v1/bramble/secrets/key", r#"{"value": "1"}"#);
+    let task = cluster.lab.node(last).running("web", 1)[0]["id"].clone();
+    (0..3).filter(|at| *at != last).for_each(|at| cluster.lab.power_off(at));
+    cluster.wait_for("the loss of the quorum", || cluster.leader_seen_by(last).is_none().then_some(()));
+    browser.run(cluster.lab.node(last), "recovery.py");
+    assert_eq!(cluster.lab.node(last).running("web", 1)[0]["id"], task);
+    cluster.write(&[last], "PUT", "/v1/bramble/secrets/key", r#"{"value": "1"}"#);
 }

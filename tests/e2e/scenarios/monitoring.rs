@@ -73,7 +73,7 @@ fn notifications_have_formats_recoveries_heartbeats_and_an_alert_of_their_own() 
     receive("\nResolved: broken: the last run");
     assert!(
         node.succeeds(&["events", "broken", "--since", "1h"])
-            .contains("has recovered from the alert job-failed")
+            .contains("is clear of the alert job-failed")
     );
     node.stop(nix::sys::signal::Signal::SIGKILL);
     node.up();

@@ -8,7 +8,7 @@ use bramble_protocol::operations::{self as op, Endpoint, Operation};
 /// The operations whose object is named by their path, or by their handler's notes.
 const CHANGES: &[(&Endpoint, Verb, Object)] = &[
     (op::ChangeAgent::ENDPOINT, Verb::Changed, Object::Node),
-    (op::ReplaceNode::ENDPOINT, Verb::Replaced, Object::Node),
+    (op::EditProject::ENDPOINT, Verb::Changed, Object::Project),
     (op::RebootNode::ENDPOINT, Verb::Restarted, Object::Node),
     (op::ShutDownNode::ENDPOINT, Verb::Stopped, Object::Node),
     (op::ChangeVolume::ENDPOINT, Verb::Changed, Object::Volume),
@@ -82,7 +82,7 @@ pub(super) fn effect(state: &State, endpoint: &Endpoint, target: &RouteMatch) ->
             within(AppId::new(&volume()?.scope), volume()?.name.clone())
         }
         Object::Workload => within(JobName::new(first).path(), first.into()),
-        Object::Secret => within(AppId::new(format!("/{first}")), first.into()),
+        Object::Secret | Object::Project => within(AppId::new(format!("/{first}")), first.into()),
         _ => changed(target.params.joined()),
     }))
 }

@@ -133,7 +133,7 @@ impl Drop for AuditGuard<'_> {
         let Some(actor) = self.actor.take() else { return };
         match self.effect.take() {
             Some(Effect::Reported(_)) if has_succeeded => return,
-            Some(Effect::Own(mut own)) if has_succeeded => {
+            Some(Effect::Own(mut own)) if has_succeeded && !notes.is_omitted => {
                 if let Activity::Changed { name, .. } = &mut own.activity
                     && name.is_empty()
                 {
@@ -197,6 +197,23 @@ pub(crate) fn record_services<'a>(
 pub(crate) fn record_change(call: &RequestContext, verb: Verb, object: Object, name: String) {
     call.audit.omit();
     record(call, actor(call), Record::new(Activity::Changed { verb, object, name }));
+}
+
+/// Records the replacement of a node in place of the request, which may still fail to restore its data.
+pub(crate) fn record_replacement(call: &RequestContext, node: &str) {
+    record_of_node(call, actor(call), Verb::Replaced, node);
+}
+
+/// The request has no session, so its form names the user.
+pub(crate) fn record_recovery(call: &RequestContext, user: String) {
+    let actor = Actor { user: Some(user), ..actor(call) };
+    record_of_node(call, actor, Verb::Recovered, &call.shared.hostname);
+}
+
+fn record_of_node(call: &RequestContext, actor: Actor, verb: Verb, node: &str) {
+    call.audit.omit();
+    let activity = Activity::Changed { verb, object: Object::Node, name: node.into() };
+    record(call, actor, Record::new(activity).on(node));
 }
 
 /// Records what has happened to an item for each of its apps, in place of the request.

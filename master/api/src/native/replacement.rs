@@ -167,6 +167,7 @@ pub(crate) async fn replace_node(
         restores: request.restore && is_one_step,
     };
     let index = change::commit(call, Command::ChangeBackups(replace)).await?.index;
+    crate::audit::record_replacement(call, &view.old);
     if let Some(id) = &old_id
         && !is_one_step
     {

@@ -16,10 +16,10 @@ use axum::body::Body;
 use bramble_core::command::{Command, UserChange};
 use bramble_core::model::DAY_MS;
 use bramble_core::model::{State, Time};
-use bramble_master::masters::LeaderRoute;
+
 use bramble_protocol::operations as op;
 use bramble_protocol::secret::Secret;
-use bramble_ui::{LoginError, LoginForm, LoginStage};
+use bramble_ui::{Language, LoginError, LoginForm, LoginStage};
 use http::header::{HOST, LOCATION, ORIGIN, REFERER, SET_COOKIE};
 use http::{HeaderValue, Method, Request, StatusCode};
 
@@ -34,10 +34,26 @@ fn redirect(path: &str) -> Option<Reply> {
 
 /// Returns whether a browser is requesting an HTML page of the web UI.
 fn is_page_request(request: &Request<Body>) -> bool {
+    request.method() == Method::GET && is_navigation(request)
+}
+
+fn is_navigation(request: &Request<Body>) -> bool {
     let path = request.uri().path();
     let is_page = path == "/" || path == "/ui" || path.starts_with("/ui/");
-    let prefers_html = || accept::negotiate(request.headers(), &[JSON, HTML]) == Some(HTML);
-    is_page && request.method() == Method::GET && prefers_html()
+    is_page && accept::negotiate(request.headers(), &[JSON, HTML]) == Some(HTML)
+}
+
+/// Returns the language of a browser that has submitted a form, and so shows the response as a page.
+pub(crate) fn form_language(request: &Request<Body>) -> Option<Language> {
+    (request.method() == Method::POST && is_navigation(request)).then(|| language(request.headers()))
+}
+
+/// Shows the login form in response to a form that the cluster cannot serve.
+pub(crate) fn unavailable(language: Language, error: &ApiError) -> Reply {
+    let message = error.message();
+    let shown = Some((LoginError::Invalid(&message), ""));
+    let form = LoginForm { next: "/ui/", error: shown, stage: LoginStage::NoLeader };
+    page(error.status(), bramble_ui::login(language, form))
 }
 
 /// Redirects an unauthenticated browser to the login form.
@@ -125,7 +141,7 @@ pub(crate) fn login_form(call: &RequestContext, op: &op::UiLoginForm) -> Result<
     let next = op.next.as_deref().unwrap_or("/ui/");
     let stage = match stage(&call.shared, op.setup)? {
         LoginStage::HasUsers
-            if *call.api().masters.leader_route().borrow() == LeaderRoute::NoLeader =>
+            if call.api().lacks_leader() =>
         {
             LoginStage::NoLeader
         }

@@ -7,13 +7,14 @@ use crate::login;
 use crate::transport::reply::Reply;
 use axum::body::Body;
 use bramble_core::model::{Role, role_at};
-use bramble_master::masters::LeaderRoute;
+
 use bramble_ui::RecoveryStage;
 use http::StatusCode;
 use std::time::Duration;
 
 /// How long a master must have no leader before it is recovered. An election takes much less.
 pub const LEADERLESS_MIN: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 fn show(call: &RequestContext, status: StatusCode, stage: RecoveryStage<'_>) -> Reply {
     page(status, bramble_ui::recovery(language(&call.headers), &call.shared.hostname, stage))
@@ -21,11 +22,12 @@ fn show(call: &RequestContext, status: StatusCode, stage: RecoveryStage<'_>) -> 
 
 /// `GET /ui/recover`.
 pub(crate) fn form(call: &RequestContext) -> Result<Reply, ApiError> {
-    let route = call.api().masters.leader_route().borrow().clone();
-    let stage = match route {
-        _ if !call.api().is_master() => RecoveryStage::NotMaster,
-        LeaderRoute::NoLeader => RecoveryStage::Form(call.shared.recovery.failure.as_deref()),
-        _ => RecoveryStage::HasLeader,
+    let stage = if !call.api().is_master() {
+        RecoveryStage::NotMaster
+    } else if call.api().lacks_leader() {
+        RecoveryStage::Form(call.shared.recovery.failure.as_deref())
+    } else {
+        RecoveryStage::HasLeader
     };
     Ok(show(call, StatusCode::OK, stage))
 }
@@ -51,13 +53,16 @@ pub(crate) async fn recover(call: &RequestContext, body: Body) -> Result<Reply, 
     if field("node") != call.shared.hostname {
         return refuse(StatusCode::CONFLICT, "confirm that the other masters are lost");
     }
-    let mut routes = call.api().masters.leader_route();
-    let elected =
-        async { routes.wait_for(|route| !matches!(route, LeaderRoute::NoLeader)).await.is_ok() };
+    let elected = async {
+        while call.api().lacks_leader() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
     if tokio::time::timeout(LEADERLESS_MIN, elected).await.is_ok() {
         return Ok(show(call, StatusCode::CONFLICT, RecoveryStage::HasLeader));
     }
     tracing::warn!(user, "recovering the cluster from this master");
+    crate::audit::record_recovery(call, user);
     call.shared.recovery.requested.cancel();
     Ok(show(call, StatusCode::ACCEPTED, RecoveryStage::Restarting))
 }

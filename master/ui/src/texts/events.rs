@@ -4,7 +4,7 @@ texts! {
     all_severities: "All severities", "모든 심각도", "所有级别", "すべての重大度";
     anonymous_user: "anonymous user", "익명 사용자", "匿名用户", "匿名ユーザー";
     errors_only: "Errors", "오류", "错误", "エラー";
-    event_alert_ended(kind): "has recovered from the alert {kind}.", "{kind} 경고가 해소되었습니다.", "的告警 {kind} 已恢复。", "のアラート {kind} が解消しました。";
+    event_alert_ended(kind): "is clear of the alert {kind}.", "{kind} 경고가 해소되었습니다.", "的告警 {kind} 已恢复。", "のアラート {kind} が解消しました。";
     event_alert_raised(kind, what): "raised the alert {kind}: {what}", "{kind} 경고가 발생했습니다: {what}", "触发了告警 {kind}：{what}", "でアラート {kind} が発生しました: {what}";
     event_booted(version): "booted with bramble {version}.", "bramble {version}(으)로 부팅했습니다.", "已开机，运行 bramble {version}。", "が bramble {version} で起動しました。";
     event_completed: "completed.", "완료되었습니다.", "已完成。", "が完了しました。";
@@ -18,6 +18,7 @@ texts! {
     event_given_up(user): "was given up by {user}.", "{user}이(가) 포기했습니다.", "被 {user} 放弃。", "を {user} が破棄しました。";
     event_moved(user): "was moved by {user}.", "{user}이(가) 이동했습니다.", "由 {user} 移动。", "を {user} が移動しました。";
     event_protected(user): "was protected by {user}.", "{user}이(가) 보호했습니다.", "由 {user} 设置保护。", "を {user} が保護しました。";
+    event_recovered(user): "was made the only master by {user}.", "{user}이(가) 유일한 마스터로 복구했습니다.", "由 {user} 恢复为唯一的主节点。", "を {user} が唯一のマスターとして復旧しました。";
     event_removed_by(user): "was removed from the cluster by {user}.", "{user}이(가) 클러스터에서 제거했습니다.", "由 {user} 从集群中移除。", "を {user} がクラスターから削除しました。";
     event_replaced(user): "was replaced by {user}.", "{user}이(가) 교체했습니다.", "由 {user} 替换。", "を {user} が置き換えました。";
     event_restored(user): "was restored by {user}.", "{user}이(가) 복원했습니다.", "由 {user} 恢复。", "を {user} が復元しました。";

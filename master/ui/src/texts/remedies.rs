@@ -25,6 +25,8 @@ texts! {
     host_directories: "Additional host directories", "추가 호스트 디렉터리", "额外的主机目录", "追加のホストディレクトリ";
     interrupted: "The page was left before the response arrived. Events shows the result.", "응답이 오기 전에 페이지를 떠났습니다. 결과는 이벤트에서 확인하세요.", "响应到达前页面已离开。请在事件中查看结果。", "応答の前にページを離れました。結果はイベントで確認してください。";
     interval: "Interval", "주기", "间隔", "間隔";
+    invalid_job_name: "Use only letters, digits, underscores, hyphens and dots.", "문자, 숫자, 밑줄, 하이픈, 점만 사용하세요.", "只能使用字母、数字、下划线、连字符和点。", "英数字、アンダースコア、ハイフン、ドットだけを使ってください。";
+    has_slash: "Enter the name without slashes.", "슬래시 없이 이름만 입력하세요.", "请输入不含斜杠的名称。", "スラッシュを含まない名前を入力してください。";
     invalid_name: "Use only lowercase letters, digits, hyphens and dots.", "소문자, 숫자, 하이픈, 점만 사용하세요.", "只能使用小写字母、数字、连字符和点。", "小文字、数字、ハイフン、ドットだけを使ってください。";
     no_grants: "No grants", "부여된 권한 없음", "没有授权", "付与はありません";
     one_per_line: "One per line.", "한 줄에 하나씩 입력하세요.", "每行一个。", "1 行に 1 つ入力します。";

@@ -12,6 +12,7 @@ use bramble_core::alerts::AlertSubject;
 use bramble_core::condition;
 use bramble_core::model::{Agent, AgentId, Occurrence, Role};
 use bramble_protocol::operations as op;
+use bramble_core::remedy::Operation;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
@@ -39,6 +40,7 @@ pub(crate) fn view(context: &Context<'_>, id: &AgentId) -> Option<View> {
             @if !alerts.is_empty() { (alerts::list(context, &alerts)) }
             @if context.state.is_draining(id) {
                 (part(&op::Route::from(op::UiDrain::new(id.as_str())).uri, load.tasks as u64, html! {}))
+                (move_volumes(context, agent))
             }
             div.grid {
                 div.card.pad { (load.cpu.gauge(t, t.cpu())) }
@@ -56,6 +58,12 @@ pub(crate) fn view(context: &Context<'_>, id: &AgentId) -> Option<View> {
             (attributes(context, id))
         },
     ))
+}
+
+/// Offers to complete a drain that has left the node's volumes in place.
+fn move_volumes(context: &Context<'_>, agent: &Agent) -> Markup {
+    let drain = Operation::Drain { node: agent.name.clone(), move_volumes: true, wait: false };
+    html! { @if nodes::has_volumes(context, agent) { (crate::remedies::buttons(context.request, context.state, &drain.into())) } }
 }
 
 fn hardware(context: &Context<'_>, agent: &Agent) -> Markup {

@@ -185,20 +185,23 @@ pub(super) fn role(context: &Context<'_>, agent: &Agent) -> Markup {
     }
 }
 
+pub(super) fn has_volumes(context: &Context<'_>, agent: &Agent) -> bool {
+    context.state.volumes.values().any(|volume| volume.node.as_ref() == Some(&agent.id))
+}
+
 /// The menu entries of a node.
 pub(super) fn actions(context: &Context<'_>, agent: &Agent) -> Markup {
     let (t, id, name) = (context.t, agent.id.as_str(), agent.name.as_str());
-    let has_volumes =
-        context.state.volumes.values().any(|volume| volume.node.as_ref() == Some(&agent.id));
+    
     html! { @if context.request.may(Role::Admin, "/") {
         @if context.state.is_draining(&agent.id) {
             (Action::new(t.undrain(), op::UndrainAgent::new(id)).item())
         } @else {
             (Action::new(t.drain(), op::DrainAgent::new(id)).confirm(name, t.confirm_drain()).item())
-            @if has_volumes {
-                (Action::new(t.drain_with_volumes(), op::DrainAgent::new(id).move_volumes(true))
-                    .confirm(name, t.confirm_drain_volumes()).item())
             }
+        @if has_volumes(context, agent) {
+            (Action::new(t.drain_with_volumes(), op::DrainAgent::new(id).move_volumes(true))
+                .confirm(name, t.confirm_drain_volumes()).item())
         }
         (Action::delete(t.remove_node(), op::RemoveNode::new(id), name,
             t.confirm_remove_node()).then("/ui/machines").item())

@@ -48,7 +48,11 @@ pub(crate) fn view(context: &Context<'_>, task: &str) -> View {
             }
         }
         p #terminal-state role="status" data-ended=(t.terminal_ended()) data-lost=(t.terminal_lost()) {
-            @if instance.and_then(|it| it.task.as_ref()).is_none_or(|own| own.id.as_str() != task) { (t.task_is_gone()) }
+            @match instance.and_then(|it| it.task.as_ref()).filter(|own| own.id.as_str() == task) {
+                None => (t.task_is_gone()),
+                Some(own) if !context.state.is_reachable(&own.agent_id) => (t.is_offline(context.state.agent_name(&own.agent_id))),
+                Some(_) => {},
+            }
         }
     };
     View { title: t.terminal().into(), content, script: Some(SCRIPT) }

@@ -27,6 +27,8 @@ def main() -> None:
         link(page, "Start without data").click()
         confirm(page, "as if they were new")
         expect(page.locator("#notice")).to_have_text("Done.")
+        page.goto(f"{sys.argv[1]}/ui/events?node=agent1&user=ann")
+        expect(page.locator("ol.events")).to_contain_text("agent1 was replaced by ann")
         page.goto(f"{sys.argv[1]}/ui/apps/db?tab=events")
         expect(page.locator("ol.events")).to_contain_text("lost contact with its task on agent1")
         expect(page.locator("ol.events")).to_contain_text("was given up by ann")

@@ -41,6 +41,7 @@ def edit_job(page: Page, url: str) -> None:
         fill(page.get_by_role("dialog"), {"Name": name, "Command": "true"})
         button(page.get_by_role("dialog"), "Create").click()
         expect(page.get_by_label("Name", exact=True)).to_have_attribute("aria-invalid", "true")
+        expect(page.get_by_role("dialog").locator(".error")).to_contain_text("Name: Use only letters")
 
 
 def fail_deployment(page: Page, url: str) -> None:
@@ -54,6 +55,10 @@ def fail_deployment(page: Page, url: str) -> None:
     page.reload()
     expect(page.locator("#notice")).to_contain_text("a task failed")
     look(page, "outcome")
+    page.set_viewport_size({"width": 390, "height": 800})
+    lines = "(it) => Math.round(it.offsetHeight / parseFloat(getComputedStyle(it).lineHeight))"
+    assert page.locator("td code.address").first.evaluate(lines) == 1
+    page.set_viewport_size({"width": 1280, "height": 800})
     page.locator("#notice").click()
 
 
@@ -80,12 +85,21 @@ def protect(page: Page, url: str) -> None:
 def grant(page: Page) -> None:
     go(page, "Settings")
     button(page, "Add grant").click()
-    submit(page, {"Group": "/shop", "Grants": "port:443\npath:/srv/shop"}, "Add grant")
+    fill(page.get_by_role("dialog"), {"Group": "/shop", "Grants": "nonsense"})
+    button(page.get_by_role("dialog"), "Add grant").click()
+    expect(page.get_by_role("dialog").locator(".error")).to_be_visible()
+    submit(page, {"Grants": "port:443\npath:/srv/shop"}, "Add grant")
+    expect(page.locator("#notice")).to_have_text("Done.")
     row(page, "port:443").scroll_into_view_if_needed()
     look(page, "grants")
     choose(row(page, "port:443"), "Revoke…")
     confirm(page, "Deployer")
     expect(page.get_by_role("rowheader", name="port:443")).to_have_count(0)
+    button(page, "Add registry").click()
+    fill(page.get_by_role("dialog"), {"Registry": "https://host:5000/"})
+    button(page.get_by_role("dialog"), "Save").click()
+    expect(page.get_by_role("dialog").locator(".error")).to_contain_text("without slashes")
+    button(page.get_by_role("dialog"), "Cancel").click()
     fill(page.locator("form[data-download]"), {"Passphrase": "x"})
     button(page, "Download backup").click()
     expect(page.locator("form[data-download] .error")).to_contain_text("passphrase")

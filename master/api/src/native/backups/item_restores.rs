@@ -53,8 +53,13 @@ pub(crate) async fn restore_item(
 ) -> Result<RestoredPath, ApiError> {
     let ItemRestore { item, backup } = parse(call, body).await?;
     let repository = repository(call, (None, None))?;
-    let copy = leader(call)?.find_copy(&repository, &item, backup.as_deref()).await?;
-    restore_one(call, item, RestoreSource { repository, copy: Some(copy) }).await
+    let call = call.clone();
+    // The search in the repository takes seconds, and continues if the client disconnects.
+    let restored = async move {
+        let copy = leader(&call)?.find_copy(&repository, &item, backup.as_deref()).await?;
+        restore_one(&call, item, RestoreSource { repository, copy: Some(copy) }).await
+    };
+    tokio::spawn(restored).await.map_err(bramble_master::backup::FullBackupError::from)?
 }
 
 pub(super) async fn restore_one(

@@ -99,7 +99,7 @@ fn addresses(context: &Context<'_>, instance: &Instance, task: &Task) -> Markup 
     let open: Vec<String> = open.map(|port| format!("{}:{port}", task.advertised_host())).collect();
     let private = instance.task_address().map(|task| task.address.to_string()).or(task.ip.clone());
     html! {
-        @for address in &open { a href={ "http://" (address) } rel="noreferrer" { code.line { (address) } } }
+        @for address in &open { a href={ "http://" (address) } rel="noreferrer" { code.line.address { (address) } } }
         @if open.is_empty() { code.line { (private.as_deref().unwrap_or("–")) } }
     }
 }
