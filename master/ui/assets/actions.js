@@ -1,7 +1,7 @@
 // Handles buttons, dialogs, menus and filters. See components/action.rs and components/form.rs.
 import { failureOf } from './api.js';
 import { all, clearErrors, confirm, one, showError } from './dom.js';
-import { act, offerRemedy, showFailure } from './outcome.js';
+import { act, deferOutcomes, offerRemedy, showFailure } from './outcome.js';
 import { loadParts, replaceUrl } from './live.js';
 
 /** @typedef {import('./api.js').Failure} Failure */
@@ -36,10 +36,13 @@ export async function perform(button, alwaysAsks = false) {
   const question = { title, text, label, isDestructive: destructive !== undefined };
   if (button.ariaBusy || ((text || alwaysAsks) && !(await confirm(question)))) return;
   button.ariaBusy = 'true';
+  const next = location.pathname === then ? undefined : then;
+  deferOutcomes(Boolean(next));
   const { value, failure } = await act(title, method, path, body);
   button.ariaBusy = null;
   if (failure) showFailure(title, failure);
-  else if (value && then && location.pathname !== then) location.assign(then);
+  if (value && next) location.assign(next);
+  else deferOutcomes(false);
 }
 
 /**

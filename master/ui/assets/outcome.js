@@ -18,6 +18,16 @@ const stored = () => JSON.parse(sessionStorage.getItem('outcomes') ?? '{}');
 /** @param {string} key @param {Entry} [entry] */
 const store = (key, entry) => sessionStorage.setItem('outcomes', JSON.stringify({ ...stored(), [key]: entry }));
 
+let isLeaving = false;
+
+/**
+ * Leaves outcomes to the next page, because this one is about to be replaced.
+ * @param {boolean} leaves
+ */
+export function deferOutcomes(leaves) {
+  isLeaving = leaves;
+}
+
 /** @param {string} message @returns {Failure} */
 const failureOf = (message) => ({ message, fields: [] });
 
@@ -116,6 +126,7 @@ async function follow(key, title, watch) {
   };
   report('');
   const problems = await outcomeOf(watch, report).catch((error) => [error.message]);
+  if (isLeaving) return;
   store(key);
   if (problems.length) showFailure(title, failureOf(problems.join('\n')));
   else if (!stored().failure) notify(done, 'ok');

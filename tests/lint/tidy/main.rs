@@ -128,6 +128,7 @@ fn core_depends_on_nothing_that_does_io() {
         "idna",
         "ipnet",
         "jiff",
+        "percent-encoding",
         "schemars",
         "serde",
         "shlex",
@@ -349,7 +350,7 @@ fn commands_with_arguments_are_typed_operations() {
 fn handlers_read_typed_queries() {
     // These serve all operations, or one whose parameters follow etcd's rules or a page's own.
     let generic = [
-        "audit.rs",
+        "audit/mod.rs",
         "authorization/agent.rs",
         "dispatch.rs",
         "handlers.rs",
