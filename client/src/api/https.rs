@@ -55,7 +55,10 @@ pub fn successor(stream: &TlsStream<TcpStream>, known_ca: &str) -> Option<String
 ///
 /// # Errors
 /// The fingerprint differs, or the handshake fails.
-pub async fn handshake_pinned(stream: TcpStream, expected: &str) -> io::Result<(TlsStream<TcpStream>, String)> {
+pub async fn handshake_pinned(
+    stream: TcpStream,
+    expected: &str,
+) -> io::Result<(TlsStream<TcpStream>, String)> {
     let verifier = Arc::new(AnyNameVerifier::Fingerprint(expected.into()));
     let stream = connect(stream, verifier).await.map_err(|error| {
         match error.get_ref().and_then(|inner| inner.downcast_ref()) {
@@ -116,17 +119,26 @@ enum AnyNameVerifier {
 }
 
 impl AnyNameVerifier {
-    fn chain_verifier(&self, presented: &CertificateDer<'_>) -> Result<Arc<WebPkiServerVerifier>, Error> {
+    fn chain_verifier(
+        &self,
+        presented: &CertificateDer<'_>,
+    ) -> Result<Arc<WebPkiServerVerifier>, Error> {
         let ca = match self {
             Self::Ca(ca) => ca.clone(),
-            Self::Fingerprint(expected) if is_fingerprint(presented, expected) => presented.clone().into_owned(),
+            Self::Fingerprint(expected) if is_fingerprint(presented, expected) => {
+                presented.clone().into_owned()
+            }
             Self::Fingerprint(_) => {
-                return Err(Error::General(format!("the CA's fingerprint is {}", fingerprint(presented))));
+                return Err(Error::General(format!(
+                    "the CA's fingerprint is {}",
+                    fingerprint(presented)
+                )));
             }
         };
         let mut roots = RootCertStore::empty();
         roots.add(ca)?;
-        let builder = WebPkiServerVerifier::builder_with_provider(roots.into(), bramble_io::tls_provider());
+        let builder =
+            WebPkiServerVerifier::builder_with_provider(roots.into(), bramble_io::tls_provider());
         builder.build().map_err(|error| Error::General(error.to_string()))
     }
 }

@@ -272,13 +272,14 @@ impl Client {
                     variable: FINGERPRINT_VARIABLE,
                     source,
                 };
-                
+
                 let stream = bramble_io::connect(address).await.map_err(unreachable)?;
                 keep_alive(&stream);
                 let stream = if let Some(ca) = self.session.pinned_ca.get() {
                     https::handshake(stream, ca).await.map_err(mismatch)?
                 } else {
-                    let (stream, ca) = https::handshake_pinned(stream, fingerprint).await.map_err(mismatch)?;
+                    let (stream, ca) =
+                        https::handshake_pinned(stream, fingerprint).await.map_err(mismatch)?;
                     self.session.pinned_ca.get_or_init(|| ca);
                     stream
                 };

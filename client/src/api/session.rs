@@ -12,9 +12,9 @@ use bramble_protocol::operations::Route;
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::io::ErrorKind;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use std::sync::OnceLock;
 use tokio::time::timeout;
 
 /// How long the search for a moved API delays the error about a node that is not running.

@@ -70,11 +70,13 @@ impl Api {
         match route {
             LeaderRoute::NoLeader => true,
             // A follower that cannot win a pre-vote starts no election, and so keeps naming its last leader.
-            LeaderRoute::Remote(_) => {
-                !self.roster().is_some_and(|roster| roster.membership.hears_from_leader())
-            }
+            LeaderRoute::Remote(_) => !self.hears_from_leader(),
             LeaderRoute::Local { .. } | LeaderRoute::Masters(_) => false,
         }
+    }
+
+    fn hears_from_leader(&self) -> bool {
+        self.roster().is_some_and(|roster| roster.membership.hears_from_leader())
     }
 
     fn own_subject(&self) -> AlertSubject {

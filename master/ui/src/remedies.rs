@@ -70,7 +70,6 @@ pub(crate) fn steps(request: Request<'_>, state: &State, remedy: &Remedy) -> Mar
 
 /// Renders only the buttons, for a problem that is explained in other words.
 pub(crate) fn buttons(request: Request<'_>, state: &State, remedy: &Remedy) -> Markup {
-    
     let operations = remedy.operations().filter(|operation| !is_diagnosis(operation));
     let all =
         Vec::from_iter(operations.filter_map(|it| Some((permitted(request, state, it)?, it))));

@@ -150,7 +150,9 @@ fn the_web_ui_recovers_a_lost_quorum_on_a_follower() {
     cluster.write(&[0], "PUT", "/v2/apps/web", &app.to_string());
     let task = cluster.lab.node(last).running("web", 1)[0]["id"].clone();
     (0..3).filter(|at| *at != last).for_each(|at| cluster.lab.power_off(at));
-    cluster.wait_for("the loss of the quorum", || cluster.leader_seen_by(last).is_none().then_some(()));
+    cluster.wait_for("the loss of the quorum", || {
+        cluster.leader_seen_by(last).is_none().then_some(())
+    });
     browser.run(cluster.lab.node(last), "recovery.py");
     assert_eq!(cluster.lab.node(last).running("web", 1)[0]["id"], task);
     cluster.write(&[last], "PUT", "/v1/bramble/secrets/key", r#"{"value": "1"}"#);

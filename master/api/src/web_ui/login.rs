@@ -45,7 +45,8 @@ fn is_navigation(request: &Request<Body>) -> bool {
 
 /// Returns the language of a browser that has submitted a form, and so shows the response as a page.
 pub(crate) fn form_language(request: &Request<Body>) -> Option<Language> {
-    (request.method() == Method::POST && is_navigation(request)).then(|| language(request.headers()))
+    (request.method() == Method::POST && is_navigation(request))
+        .then(|| language(request.headers()))
 }
 
 /// Shows the login form in response to a form that the cluster cannot serve.
@@ -140,11 +141,7 @@ fn reject(
 pub(crate) fn login_form(call: &RequestContext, op: &op::UiLoginForm) -> Result<Reply, ApiError> {
     let next = op.next.as_deref().unwrap_or("/ui/");
     let stage = match stage(&call.shared, op.setup)? {
-        LoginStage::HasUsers
-            if call.api().lacks_leader() =>
-        {
-            LoginStage::NoLeader
-        }
+        LoginStage::HasUsers if call.api().lacks_leader() => LoginStage::NoLeader,
         LoginStage::HasUsers if op.created => LoginStage::UserCreated,
         stage => stage,
     };

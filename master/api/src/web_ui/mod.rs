@@ -12,7 +12,8 @@ mod views;
 
 pub(crate) use live::live;
 pub(crate) use login::{
-    first_user, form_language, log_in, log_out, login_form, redirect_to_https, redirect_to_login, unavailable,
+    first_user, form_language, log_in, log_out, login_form, redirect_to_https, redirect_to_login,
+    unavailable,
 };
 pub(crate) use logs::logs;
 pub(crate) use parts::{

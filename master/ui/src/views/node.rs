@@ -11,8 +11,8 @@ use crate::{format, links};
 use bramble_core::alerts::AlertSubject;
 use bramble_core::condition;
 use bramble_core::model::{Agent, AgentId, Occurrence, Role};
-use bramble_protocol::operations as op;
 use bramble_core::remedy::Operation;
+use bramble_protocol::operations as op;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 

@@ -192,7 +192,7 @@ pub(super) fn has_volumes(context: &Context<'_>, agent: &Agent) -> bool {
 /// The menu entries of a node.
 pub(super) fn actions(context: &Context<'_>, agent: &Agent) -> Markup {
     let (t, id, name) = (context.t, agent.id.as_str(), agent.name.as_str());
-    
+
     html! { @if context.request.may(Role::Admin, "/") {
         @if context.state.is_draining(&agent.id) {
             (Action::new(t.undrain(), op::UndrainAgent::new(id)).item())
