@@ -224,6 +224,11 @@ async fn lock_leaderless_master(
         if let Some(leader) = status["leader"].as_str() {
             bail!("nothing to recover: {leader} is the cluster's leader");
         }
+        if let Some(verdict) = status["verdict"].as_str() {
+            bail!(
+                "{verdict}. Only if all other masters are lost, stop this node and repeat the command"
+            );
+        }
         if started_at.elapsed() >= ELECTION_TIMEOUT {
             return Ok((down::stop_node(config, false).await?, true));
         }

@@ -28,21 +28,30 @@ function fill(template, values, empty) {
   return kind === '+' ? Number(text) : text;
 }
 
+/**
+ * Performs an action, and after a success opens the page that its control names, if any.
+ * @param {HTMLElement} control @param {Parameters<typeof act>} action
+ */
+async function actAndLeave({ dataset: { then } }, ...action) {
+  const next = location.pathname === then ? undefined : then;
+  deferOutcomes(Boolean(next));
+  const result = await act(...action);
+  if (result.value && next) location.assign(next);
+  else deferOutcomes(false);
+  return result;
+}
+
 /** @param {HTMLButtonElement} button @param {boolean} [alwaysAsks] */
 export async function perform(button, alwaysAsks = false) {
-  const { method = '', path = '', body, subject, confirm: text = '', destructive, then } = button.dataset;
+  const { method = '', path = '', body, subject, confirm: text = '', destructive } = button.dataset;
   const label = (button.textContent ?? '').replace(/…$/, '');
   const title = subject ? `${label}: ${subject}` : label;
   const question = { title, text, label, isDestructive: destructive !== undefined };
   if (button.ariaBusy || ((text || alwaysAsks) && !(await confirm(question)))) return;
   button.ariaBusy = 'true';
-  const next = location.pathname === then ? undefined : then;
-  deferOutcomes(Boolean(next));
-  const { value, failure } = await act(title, method, path, body);
+  const { failure } = await actAndLeave(button, title, method, path, body);
   button.ariaBusy = null;
   if (failure) showFailure(title, failure);
-  if (value && next) location.assign(next);
-  else deferOutcomes(false);
 }
 
 /**
@@ -100,7 +109,7 @@ async function submit(form) {
   const raw = /^"\{=(\w+)\}"$/.exec(body)?.[1];
   clearErrors(form);
   form.ariaBusy = 'true';
-  const { value, failure } = await act(title, method, url, raw ? String(values.get(raw)) : filled());
+  const { value, failure } = await actAndLeave(form, title, method, url, raw ? String(values.get(raw)) : filled());
   form.ariaBusy = null;
   if (failure) {
     const named = Array.from(path.matchAll(/\{(\w+)\}/g), ([, name]) => name);

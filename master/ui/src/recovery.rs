@@ -2,6 +2,7 @@
 
 use crate::components::{Input, field_error};
 use crate::login::page;
+use crate::reasons::untranslated;
 use crate::texts::Language;
 use maud::html;
 
@@ -11,7 +12,11 @@ pub enum RecoveryStage<'a> {
     Form(Option<&'a str>),
     Restarting,
     HasLeader,
+    /// A request was refused, because there is a leader.
+    Unneeded,
     NotMaster,
+    /// Has the reason why the cluster has rejected this master.
+    Rejected(&'a str),
 }
 
 pub fn recovery(t: Language, node: &str, stage: RecoveryStage<'_>) -> String {
@@ -29,6 +34,8 @@ pub fn recovery(t: Language, node: &str, stage: RecoveryStage<'_>) -> String {
                 }
                 RecoveryStage::Restarting => { p role="status" { (t.recovering()) } a.button href="/ui/recover" { (t.view_outcome()) } }
                 RecoveryStage::HasLeader => { p role="status" { (t.has_leader()) } a.button.primary href="/ui/" { (t.overview()) } }
+                RecoveryStage::Unneeded => { p role="alert" { (t.recovery_unneeded()) } a.button.primary href="/ui/" { (t.overview()) } }
+                RecoveryStage::Rejected(reason) => { p role="alert" { (t.recovery_rejected()) } p.muted { (untranslated(reason)) } }
                 RecoveryStage::NotMaster => p { (t.recover_on_master()) },
             }
         }

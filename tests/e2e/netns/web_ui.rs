@@ -156,4 +156,13 @@ fn the_web_ui_recovers_a_lost_quorum_on_a_follower() {
     browser.run(cluster.lab.node(last), "recovery.py");
     assert_eq!(cluster.lab.node(last).running("web", 1)[0]["id"], task);
     cluster.write(&[last], "PUT", "/v1/bramble/secrets/key", r#"{"value": "1"}"#);
+
+    let old = (last + 1) % 3;
+    cluster.lab.power_on(old);
+    cluster.wait_for("the rejection", || {
+        cluster.try_get(old, "/v1/bramble/status")?["verdict"].as_str().map(drop)
+    });
+    let page = cluster.lab.node(old).api("GET", "/ui/recover", None).body;
+    assert!(page.contains("cannot be recovered from here") && !page.contains("password"), "{page}");
+    assert!(cluster.lab.node(old).fails(&["recover", "--yes"]).contains("stop this node"));
 }

@@ -1,7 +1,7 @@
 //! Describes a successful request as the change that it has made, which can be found by its app, node and user.
 
 use crate::endpoint::RouteMatch;
-use bramble_core::model::{AppId, DataItem, JobName, NodeId, State};
+use bramble_core::model::{AgentId, AppId, DataItem, JobName, NodeId, State};
 use bramble_protocol::journal::{Activity, Object, Record, Verb};
 use bramble_protocol::operations::{self as op, Endpoint, Operation};
 
@@ -56,7 +56,9 @@ pub(super) fn effect(state: &State, endpoint: &Endpoint, target: &RouteMatch) ->
     let first = target.params.first();
     let node = || {
         let by_id = state.nodes.get(&NodeId::new(first)).map(|node| node.name.clone());
-        by_id.unwrap_or_else(|| first.into())
+        // A recovery removes a master, but keeps its agent.
+        let agent = || state.agents.get(&AgentId::new(first)).map(|agent| agent.name.clone());
+        by_id.or_else(agent).unwrap_or_else(|| first.into())
     };
     let volume = || state.find_volume(first).map(|(_, volume)| volume);
     let is = |other: &Endpoint| other.name == endpoint.name;

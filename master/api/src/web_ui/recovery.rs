@@ -20,11 +20,21 @@ fn show(call: &RequestContext, status: StatusCode, stage: RecoveryStage<'_>) -> 
     page(status, bramble_ui::recovery(language(&call.headers), &call.shared.hostname, stage))
 }
 
+/// A master that the cluster has rejected has old data, and would compete with the leader that has rejected it.
+fn ineligible(call: &RequestContext, status: StatusCode) -> Option<Reply> {
+    if !call.api().is_master() {
+        return Some(show(call, status, RecoveryStage::NotMaster));
+    }
+    let reason = call.api().dismissal()?.message();
+    Some(show(call, status, RecoveryStage::Rejected(&reason)))
+}
+
 /// `GET /ui/recover`.
 pub(crate) fn form(call: &RequestContext) -> Result<Reply, ApiError> {
-    let stage = if !call.api().is_master() {
-        RecoveryStage::NotMaster
-    } else if call.api().lacks_leader() {
+    if let Some(refusal) = ineligible(call, StatusCode::OK) {
+        return Ok(refusal);
+    }
+    let stage = if call.api().lacks_leader() {
         RecoveryStage::Form(call.shared.recovery.failure.as_deref())
     } else {
         RecoveryStage::HasLeader
@@ -34,8 +44,8 @@ pub(crate) fn form(call: &RequestContext) -> Result<Reply, ApiError> {
 
 /// `POST /ui/recover`.
 pub(crate) async fn recover(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
-    if !call.api().is_master() {
-        return Ok(show(call, StatusCode::CONFLICT, RecoveryStage::NotMaster));
+    if let Some(refusal) = ineligible(call, StatusCode::CONFLICT) {
+        return Ok(refusal);
     }
     let form = super::login::fields(call, body).await?;
     let field = |name| form.get(name).unwrap_or_default();
@@ -59,7 +69,11 @@ pub(crate) async fn recover(call: &RequestContext, body: Body) -> Result<Reply, 
         }
     };
     if tokio::time::timeout(LEADERLESS_MIN, elected).await.is_ok() {
-        return Ok(show(call, StatusCode::CONFLICT, RecoveryStage::HasLeader));
+        return Ok(show(call, StatusCode::CONFLICT, RecoveryStage::Unneeded));
+    }
+    // The rejection may have arrived during the wait.
+    if let Some(refusal) = ineligible(call, StatusCode::CONFLICT) {
+        return Ok(refusal);
     }
     tracing::warn!(user, "recovering the cluster from this master");
     crate::audit::record_recovery(call, user);

@@ -132,11 +132,13 @@ pub struct Form<'a> {
     pub body: Value,
     /// A field of the response to show, in which case the dialog stays open.
     pub result: Option<&'static str>,
+    /// The page to open after a success, because the current one may be gone.
+    pub then: Option<&'static str>,
 }
 
 impl<'a> Form<'a> {
     pub fn new(title: &'a str, route: impl Into<Route>, body: Value) -> Self {
-        Self { title, submit: title, route: route.into(), body, result: None }
+        Self { title, submit: title, route: route.into(), body, result: None, then: None }
     }
 
     /// Renders the form in a dialog that an [`opener`] with the same ID shows.
@@ -145,7 +147,7 @@ impl<'a> Form<'a> {
             id,
             self.title,
             html! {
-                form.stack data-method=(self.route.method()) data-path=(self.route.uri) data-body=(self.body) autocomplete="off" {
+                form.stack data-method=(self.route.method()) data-path=(self.route.uri) data-body=(self.body) data-then=[self.then] autocomplete="off" {
                     (fields)
                     @if let Some(field) = self.result { output data-result=(field) {} }
                     div.row.end {

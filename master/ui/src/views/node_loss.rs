@@ -40,10 +40,12 @@ pub(super) fn replace_button(context: &Context<'_>, lost: &Agent) -> Markup {
     );
     let form = Form {
         submit: t.replace_node(),
+        then: Some("/ui/machines"),
         ..Form::new(&title, op::ReplaceNode::new(lost.id.as_str()), body)
     };
     let fields = html! {
         p { (t.replace_node_hint()) }
+        p.muted { (t.without_replacement()) }
         (part_on_request(&op::UiWhatIf::new().node(Some(lost.id.as_str())).route().uri, t.loading()))
         (Select { label: t.successor_node(), name: "node", options: &options })
     };
