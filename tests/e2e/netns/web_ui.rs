@@ -164,5 +164,7 @@ fn the_web_ui_recovers_a_lost_quorum_on_a_follower() {
     });
     let page = cluster.lab.node(old).api("GET", "/ui/recover", None).body;
     assert!(page.contains("cannot be recovered from here") && !page.contains("password"), "{page}");
-    assert!(cluster.lab.node(old).fails(&["recover", "--yes"]).contains("stop this node"));
+    let data = cluster.lab.node(old).data_dir();
+    let error = cluster.lab.node(old).fails(&["recover", "--yes", "--data-dir", text(&data)]);
+    assert!(error.contains("stop this node"), "{error}");
 }
