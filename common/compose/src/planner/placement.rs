@@ -98,7 +98,10 @@ impl<'a> Placer<'a> {
     }
 
     fn deployed(&self, app: &Definition) -> Option<&'a Definition> {
-        self.cluster.app(app.id()).filter(|_| !matches!(self.request.input, Input::OneOff(_)))
+        match self.request.input {
+            Input::OneOff(_) => None,
+            _ => self.cluster.app(app.id()),
+        }
     }
 
     fn is_own(&self, volume: &ExistingVolume) -> bool {

@@ -4,6 +4,7 @@ use super::nodes::{self, Load};
 use crate::components::{self, Amount, Header, Tone, icon, opener, section, segments, state, time};
 use crate::context::{Context, View};
 use crate::{activity, alerts, links};
+use bramble_core::alerts::AlertKind;
 use bramble_core::condition::{self, Phase};
 use bramble_core::model::{Agent, AgentId, AppId, Role};
 use maud::{Markup, html};
@@ -116,6 +117,13 @@ fn totals(context: &Context<'_>, loads: &BTreeMap<&AgentId, Load>) -> Markup {
     };
     let tones = [Tone::Ok, Tone::Busy, Tone::Warn, Tone::Bad];
     let active = context.apps.len() - count(Tone::Off);
+    // Only a leader notices that a node or a task is gone.
+    if context.snapshot.alerts.iter().any(|alert| alert.kind == AlertKind::NoQuorum) {
+        let unknown = |title| {
+            card(title, "–".into(), String::new(), html! {}, state(Tone::Warn, t.has_no_leader()))
+        };
+        return html! { @for title in [t.nodes(), t.apps(), t.cpu_used(), t.memory_used()] { (unknown(title)) } };
+    }
     html! {
         (card(t.nodes(), online.len().to_string(), t.of_total_online(online.len() + offline.len()),
             segments(&[(Tone::Ok, online.len()), (Tone::Bad, offline.len())]), match &offline[..] {

@@ -142,6 +142,7 @@ def failures(page: Page) -> None:
     request_action("start it again")
     request_action("kill all others")
     expect(page.locator("#stale")).to_be_visible()
+    expect(page.locator(".stat").first).to_contain_text("The cluster has no leader")
     request_action("start them again")
     expect(page.locator("#stale")).to_be_hidden()
     expect(page.get_by_text("All online")).to_be_visible()
