@@ -60,6 +60,7 @@ fn network_of(pid: i32) -> Option<std::path::PathBuf> {
 
 fn remove(node: &Node) {
     node.api("DELETE", "/v2/pods/pair", None).expect(202);
+    node.deployed();
     node.wait_clean();
 }
 

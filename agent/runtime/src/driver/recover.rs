@@ -10,10 +10,11 @@ use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::time::Duration;
+
+const READMISSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state of a task at recovery.
-const READMISSION_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
-
 enum RecoveredState {
     Live(TaskHandle),
     Ended(ExitRecord),
