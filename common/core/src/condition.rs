@@ -149,7 +149,12 @@ pub(crate) fn launch_problem(
     // A crash-looping task may run briefly between two failures.
     let crash_looping = failures().map(|failures| failures.count).sum::<u32>() > 1
         && failures().any(|failures| now.since_ms(failures.last) < FAILURE_WINDOW_MS);
-    if crash_looping || (record.delay.until > now && record.last_failure.is_some()) {
+    // The previous configuration can still fail during an update. That is over once its instances are gone.
+    let is_previous = |version: Time| version < record.app.last_config_change;
+    let is_resolved = record.last_failure.as_ref().is_some_and(|it| is_previous(it.version))
+        && state.instances_of(id).all(|instance| !is_previous(instance.version));
+    let is_delayed = record.delay.until > now && record.last_failure.is_some();
+    if (crash_looping || is_delayed) && !is_resolved {
         return Some(Problem::Crashing);
     }
     if state.staged_rollout(id).is_some_and(|rollout| rollout.phase == RolloutPhase::Waiting) {

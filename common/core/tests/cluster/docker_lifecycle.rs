@@ -3,6 +3,7 @@
 use crate::harness::{TestCluster, app};
 use crate::networks::{cluster_of, deploy, on};
 use bramble_core::command::{AppChange, Command};
+use bramble_core::condition::{self, Condition};
 use bramble_core::deploy::conclude_updates;
 use bramble_core::model::*;
 use bramble_core::scheduler::forecast_pending;
@@ -201,4 +202,35 @@ fn only_an_update_changes_the_digest_and_it_can_be_rolled_back() {
     cluster.settle();
     assert!(!cluster.state.deployments.contains_key(&id));
     assert_eq!(digest(&cluster).as_deref(), Some("one"));
+}
+
+#[test]
+fn failures_of_the_previous_configuration_end_with_its_instances() {
+    let mut cluster = cluster_of(1);
+    // Too short for a failure to be the first after a stable run.
+    let run_briefly = |cluster: &mut TestCluster| {
+        for _ in 0..5 {
+            cluster.settle();
+            cluster.place();
+            cluster.obey();
+            cluster.clock += 500;
+        }
+    };
+    cluster.create(app("/web", 4));
+    run_briefly(&mut cluster);
+    let old = Vec::from_iter(cluster.instances("/web").iter().map(|instance| instance.id.clone()));
+    let changed = App { cmd: Some("sleep 2000".into()), ..app("/web", 4) };
+    cluster.update(changed);
+    cluster.settle();
+    for id in &old {
+        cluster.report(id, TaskState::Failed, None);
+    }
+    cluster.clock += 3_000;
+    run_briefly(&mut cluster);
+    let failures = cluster.state.apps[&AppId::new("/web")].failures.values();
+    assert!(failures.map(|failures| failures.count).sum::<u32>() > 1, "they were counted");
+    assert_eq!(
+        condition::of_all(&cluster.state, Time(cluster.clock))[0].condition,
+        Condition::Running
+    );
 }
