@@ -31,6 +31,8 @@ pub const DOCKER_HANDOVER_FILE: &str = "docker-handover";
 pub const API_SOCKET_FILE: &str = "bramble.sock";
 /// Pid and start time of the executor itself ([`ProcessKey`], CBOR), written first.
 pub const PID_FILE: &str = "pid";
+/// An empty file. A command holds a shared lock on it while it joins the task's cgroups, which creates missing ones.
+pub const JOIN_LOCK_FILE: &str = "joining";
 
 /// Identifies a process uniquely, even if its pid is later reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

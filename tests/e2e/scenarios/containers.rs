@@ -338,3 +338,28 @@ fn a_program_starts_with_its_cpu_limit() {
         assert_eq!(node.succeeds(&["run", "--rm", "--cpus", "0.5", "quota"]), "50000\n");
     }
 }
+
+/// Joining a task creates its cgroups if they are missing.
+#[e2e(seconds = 35)]
+fn commands_that_start_while_a_task_ends_leave_no_cgroups() {
+    let node = Node::start();
+    let check = json!({"protocol": "COMMAND", "command": {"value": "true"}, "intervalSeconds": 1});
+    node.api(
+        "POST",
+        "/v2/apps",
+        Some(&app("web", "exec sleep 1000", json!({"healthChecks": [check]}))),
+    )
+    .expect(201);
+    for _ in 0..10 {
+        let task = node.running("web", 1)[0]["id"].as_str().unwrap().to_string();
+        std::thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(|| while exec(&node, &task, "true").1 == 0 {});
+            }
+            exec(&node, &task, "true");
+            node.api("DELETE", &format!("/v2/apps/web/tasks/{task}"), None).expect(200);
+        });
+    }
+    node.api("DELETE", "/v2/apps/web?force=true", None).expect(200);
+    node.wait_clean();
+}

@@ -9,7 +9,8 @@ use super::workload::{EXIT_CANNOT_RUN, EXIT_NOT_FOUND, NO_SUCH_PROGRAM, Workload
 use super::{plain, rootfs, session, signals, users};
 use bramble_protocol::codec;
 use bramble_protocol::executor::{
-    CONSOLE_FILE, EXEC_FILE, EXECUTOR_PROTOCOL, ExecSpec, ExecutorSpec, Isolation, SPEC_FILE,
+    CONSOLE_FILE, EXEC_FILE, EXECUTOR_PROTOCOL, ExecSpec, ExecutorSpec, Isolation, JOIN_LOCK_FILE,
+    SPEC_FILE,
 };
 use bramble_protocol::message::ExecOptions;
 use libcontainer::container::Container;
@@ -55,6 +56,7 @@ fn run(exec_dir: &Path) -> Result<i32, ExecutorError> {
 fn join(task: &ExecutorSpec, exec: &ExecSpec, exec_dir: &Path) -> Result<Pid, ExecutorError> {
     session::drop_groups()?;
     let task_dir = Path::new(&exec.task_dir);
+    let _joining = JoinLock::take(&task_dir.join(JOIN_LOCK_FILE))?;
     let container = Container::load(task_dir.join(STATE_DIR).join(CONTAINER_ID));
     let init = container.map_err(|e| ExecutorError::Exec(Box::new(e)))?.pid();
     let init = init.ok_or(ExecutorError::OciPart("running init process"))?;
@@ -96,13 +98,32 @@ fn join(task: &ExecutorSpec, exec: &ExecSpec, exec_dir: &Path) -> Result<Pid, Ex
         .map_err(|e| ExecutorError::Exec(Box::new(e)))
 }
 
+/// Keeps the agent from removing the task's cgroups. libcontainer's processes inherit the lock, so it also holds if
+/// this process is killed before they have joined.
+struct JoinLock(fs::File);
+
+impl JoinLock {
+    fn take(path: &Path) -> Result<Self, ExecutorError> {
+        let locked = fs::File::create(path).and_then(|file| file.lock_shared().map(|()| file));
+        locked.map(Self).map_err(|source| ExecutorError::Write { path: path.into(), source })
+    }
+}
+
+impl Drop for JoinLock {
+    fn drop(&mut self) {
+        // A built-in command never executes a program, and so keeps its copy of the descriptor.
+        let _released_when_it_exits = self.0.unlock();
+    }
+}
+
 /// Creates a state root for one command, which refers to the container's state. libcontainer never
 /// removes the sockets that it creates there, so they must disappear with `exec_dir`.
 fn own_state_root(exec_dir: &Path, task_dir: &Path) -> Result<PathBuf, ExecutorError> {
     let root = exec_dir.join(STATE_DIR);
     let own = root.join(CONTAINER_ID);
     let link_files = || -> io::Result<()> {
-        fs::create_dir_all(&own)?;
+        fs::create_dir(&root)?;
+        fs::create_dir(&own)?;
         for entry in fs::read_dir(task_dir.join(STATE_DIR).join(CONTAINER_ID))? {
             let entry = entry?;
             if entry.file_type()?.is_file() {

@@ -2,7 +2,7 @@
 //! Owns the exec directory and the terminal's master end.
 
 use super::error::RuntimeError;
-use super::run_dir::make_private;
+
 use super::sockets::{connect_in, receive_descriptors};
 use bramble_protocol::codec;
 use bramble_protocol::executor::{
@@ -13,6 +13,7 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::process::Stdio;
@@ -249,7 +250,13 @@ impl ExecDir {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let name = format!("{}-{number}", std::process::id());
         let dir = Self { path: task_dir.join(SESSIONS_DIR).join(name) };
-        make_private(&dir.path)?;
+        // The task may be removed at any time, and its directory must not be created again.
+        for path in [&task_dir.join(SESSIONS_DIR), &dir.path] {
+            match fs::DirBuilder::new().mode(0o700).create(path) {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                created => created.map_err(|source| RuntimeError::file(path, source))?,
+            }
+        }
         let spec = ExecSpec {
             protocol: EXECUTOR_PROTOCOL,
             task_dir: task_dir.to_string_lossy().into_owned(),

@@ -8,16 +8,19 @@ use super::{RuntimeConfig, Shared, cgroup, config, files, limits, mounts, proces
 use bramble_oci::DirectoryOwner;
 use bramble_protocol::codec;
 use bramble_protocol::executor::{
-    API_SOCKET_FILE, EXECUTOR_PROTOCOL, ExecutorSpec, Input, MesosEndpoint, PID_FILE, ProcessKey,
-    RootFs, SPEC_FILE,
+    API_SOCKET_FILE, EXECUTOR_PROTOCOL, ExecutorSpec, Input, JOIN_LOCK_FILE, MesosEndpoint,
+    PID_FILE, ProcessKey, RootFs, SPEC_FILE,
 };
 use bramble_protocol::mesos::OWN_ENDPOINT_VARIABLE;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 /// Maximum wait for a killed executor to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+
+const REMOVE_ATTEMPTS_MAX: u32 = 10;
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Shared {
     pub(super) fn cgroup_of(&self, dir: &Path) -> String {
@@ -151,12 +154,28 @@ impl Shared {
         let cgroup = self.cgroup_of(dir);
         let task = self.host.hierarchies.task(&cgroup);
         task.kill_all()?;
+        let _exclusive = exclude_commands(dir, || task.kill_all())?;
         task.remove()?;
         if let Some(spec) = read_file::<ExecutorSpec>(&dir.join(SPEC_FILE)) {
             remove_writable_dirs(&spec)?;
         }
         remove_dir(dir)
     }
+}
+
+/// Waits until no command is joining a task, and keeps further ones out while the returned file is open. A command
+/// whose parent was killed can wait forever inside the task's cgroup, so `kill_all` runs meanwhile.
+fn exclude_commands(
+    dir: &Path,
+    kill_all: impl Fn() -> Result<(), cgroup::CgroupError>,
+) -> Result<Option<fs::File>, RuntimeError> {
+    let Ok(lock) = fs::File::create(dir.join(JOIN_LOCK_FILE)) else { return Ok(None) };
+    let deadline = Instant::now() + KILL_TIMEOUT;
+    while lock.try_lock().is_err() && Instant::now() < deadline {
+        std::thread::sleep(JOIN_POLL_INTERVAL);
+        kill_all()?;
+    }
+    Ok(Some(lock))
 }
 
 /// Removes the files that a container wrote outside its sandbox.
@@ -196,9 +215,17 @@ fn remove_command_tmp(spec: &ExecutorSpec) -> Result<(), RuntimeError> {
 }
 
 fn remove_dir(dir: &Path) -> Result<(), RuntimeError> {
-    match fs::remove_dir_all(dir) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(RuntimeError::file(dir, e)),
-        _ => Ok(()),
+    let mut attempts = 1..REMOVE_ATTEMPTS_MAX;
+    loop {
+        match fs::remove_dir_all(dir) {
+            // A command that is about to start has added its files.
+            Err(e) if e.kind() == io::ErrorKind::DirectoryNotEmpty && attempts.next().is_some() => {
+            }
+            Err(e) if e.kind() != io::ErrorKind::NotFound => {
+                return Err(RuntimeError::file(dir, e));
+            }
+            _ => return Ok(()),
+        }
     }
 }
 
