@@ -16,6 +16,7 @@ mod log_writer;
 mod master;
 mod offline;
 mod peer_finder;
+mod rejection;
 mod relay;
 mod reset_identity;
 mod restricted;
@@ -119,6 +120,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         tracing::error!(error = format!("{error:#}"), "failed to recover the cluster");
         api.recovery.failure = Some(format!("{error:#}"));
     }
+    api.recovery.was_rejected = rejection::is_recorded(&config.data_dir);
     let recovery = api.recovery.requested.clone();
     let listeners = api::bind(&api).await?;
     let (http, docker_server) = (listeners.http(), listeners.docker_server());
@@ -213,6 +215,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let (relay, relayed) = mpsc::channel(api::RELAYED_WAITING_MAX);
     let components =
         Components { master: master.clone(), agent: agents.clone(), system, relay, is_trial };
+    tokio::spawn(rejection::record(config.data_dir.clone(), endpoint.dismissal()));
     let accept_task = tokio::spawn(accept_links(endpoint.clone(), directory.clone(), components));
     let agent = match role {
         NodeRole::Master => None,

@@ -1,7 +1,7 @@
 //! `bramble restore` and `bramble recover`, which modify the data of a stopped node.
 
 use super::directories::{self, DataDirLock};
-use super::down;
+use super::{down, rejection};
 use crate::config::NodeConfig;
 use anyhow::{Context, Result, bail, ensure};
 use bramble_client::api::{Client, Target};
@@ -14,7 +14,7 @@ use bramble_master::backup::{self, AutomaticBackups};
 use bramble_master::clock::WallClock;
 use bramble_master::consensus::{self, ConsensusConfig};
 use bramble_master::membership::bootstrap::identity_dir;
-use bramble_net::{Identity, cluster_id_of};
+use bramble_net::{CloseReason, Identity, cluster_id_of};
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use http::StatusCode;
@@ -74,6 +74,7 @@ pub async fn restore(config: NodeConfig, options: RestoreArgs, as_json: bool) ->
         Some(_) => "nothing was restored".into(),
         None => format!("restore is incomplete; empty {} before retrying", data_dir.display()),
     })?;
+    rejection::forget(data_dir)?;
     if as_json {
         print_json(&json!({
             "cluster": restored.cluster_id, "node": restored.node, "madeAt": created_at,
@@ -166,6 +167,7 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
         Err(error) if was_running => bail!("{error:#}. The node was stopped, so start it again"),
         recovered => recovered?,
     };
+    rejection::forget(data_dir)?;
     let last_change = timestamp::format(recovered.last_change);
     if as_json {
         print_json(&json!({
@@ -224,7 +226,9 @@ async fn lock_leaderless_master(
         if let Some(leader) = status["leader"].as_str() {
             bail!("nothing to recover: {leader} is the cluster's leader");
         }
-        if let Some(verdict) = status["verdict"].as_str() {
+        let earlier =
+            rejection::is_recorded(&config.data_dir).then(|| CloseReason::Removed.reason());
+        if let Some(verdict) = status["verdict"].as_str().or(earlier) {
             bail!(
                 "{verdict}. Only if all other masters are lost, stop this node and repeat the command"
             );

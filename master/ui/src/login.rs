@@ -26,6 +26,8 @@ pub enum LoginStage {
     HasUsers,
     /// No session can begin.
     NoLeader,
+    /// The cluster has rejected this node.
+    Rejected,
 }
 
 #[derive(Clone, Copy)]
@@ -86,6 +88,7 @@ pub fn login(t: Language, LoginForm { next, error, stage }: LoginForm<'_>) -> St
         @if stage == LoginStage::NoLeader {
             p.banner.warn { b { (t.no_leader()) } " " a href="/ui/recover" { (t.recover()) } }
         }
+        @if stage == LoginStage::Rejected { p.banner.warn { (t.node_rejected_login()) } }
         @if stage == LoginStage::NoUsers {
             small { (t.no_user_yet()) br; code { "bramble user create NAME admin" } }
         }

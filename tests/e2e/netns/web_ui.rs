@@ -162,9 +162,24 @@ fn the_web_ui_recovers_a_lost_quorum_on_a_follower() {
     cluster.wait_for("the rejection", || {
         cluster.try_get(old, "/v1/bramble/status")?["verdict"].as_str().map(drop)
     });
-    let page = cluster.lab.node(old).api("GET", "/ui/recover", None).body;
-    assert!(page.contains("cannot be recovered from here") && !page.contains("password"), "{page}");
-    let data = cluster.lab.node(old).data_dir();
-    let error = cluster.lab.node(old).fails(&["recover", "--yes", "--data-dir", text(&data)]);
-    assert!(error.contains("stop this node"), "{error}");
+    let login = cluster.lab.node(old).api("GET", "/ui/login", None).body;
+    assert!(
+        login.contains("removed from the cluster") && !login.contains("/ui/recover"),
+        "{login}"
+    );
+    let refuses = |node: &Node| {
+        let page = node.api("GET", "/ui/recover", None).body;
+        assert!(
+            page.contains("cannot be recovered from here") && !page.contains("password"),
+            "{page}"
+        );
+        let error = node.fails(&["recover", "--yes", "--data-dir", text(&node.data_dir())]);
+        assert!(error.contains("stop this node"), "{error}");
+    };
+    refuses(cluster.lab.node(old));
+    cluster.lab.power_off(last);
+    cluster.lab.power_off(old);
+    cluster.lab.power_on(old);
+    cluster.wait_for("the API", || cluster.try_get(old, "/v1/bramble/status"));
+    refuses(cluster.lab.node(old));
 }

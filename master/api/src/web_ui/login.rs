@@ -141,6 +141,7 @@ fn reject(
 pub(crate) fn login_form(call: &RequestContext, op: &op::UiLoginForm) -> Result<Reply, ApiError> {
     let next = op.next.as_deref().unwrap_or("/ui/");
     let stage = match stage(&call.shared, op.setup)? {
+        _ if call.api().dismissal().is_some() => LoginStage::Rejected,
         LoginStage::HasUsers if call.api().lacks_leader() => LoginStage::NoLeader,
         LoginStage::HasUsers if op.created => LoginStage::UserCreated,
         stage => stage,

@@ -7,6 +7,7 @@ use crate::login;
 use crate::transport::reply::Reply;
 use axum::body::Body;
 use bramble_core::model::{Role, role_at};
+use bramble_net::CloseReason;
 
 use bramble_ui::RecoveryStage;
 use http::StatusCode;
@@ -25,7 +26,8 @@ fn ineligible(call: &RequestContext, status: StatusCode) -> Option<Reply> {
     if !call.api().is_master() {
         return Some(show(call, status, RecoveryStage::NotMaster));
     }
-    let reason = call.api().dismissal()?.message();
+    let earlier = call.shared.recovery.was_rejected.then_some(CloseReason::Removed);
+    let reason = call.api().dismissal().or(earlier)?.message();
     Some(show(call, status, RecoveryStage::Rejected(&reason)))
 }
 
