@@ -197,6 +197,11 @@ pub enum Verb {
     GivenUp,
     Protected,
     Recovered,
+    /// A command or a terminal was started in a task.
+    Entered,
+    /// Files were copied to or from a task.
+    Copied,
+    Downloaded,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

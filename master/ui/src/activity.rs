@@ -187,6 +187,9 @@ fn done_by(t: Language, verb: Verb, user: String) -> String {
         Verb::GivenUp => t.event_given_up(user),
         Verb::Protected => t.event_protected(user),
         Verb::Recovered => t.event_recovered(user),
+        Verb::Entered => t.event_entered(user),
+        Verb::Copied => t.event_copied(user),
+        Verb::Downloaded => t.event_downloaded(user),
     }
 }
 
@@ -262,6 +265,7 @@ fn predicate(t: Language, record: &Record) -> String {
         Activity::Deployed => t.event_deployed(actor(t, record)),
         Activity::RolledBack => t.event_rolled_back(actor(t, record)),
         Activity::Deleted => t.event_deleted(actor(t, record)),
+        Activity::Request { line, status: Some(403) } => t.event_request_denied(line),
         Activity::Request { line, status: Some(status) } => t.event_request(line, status),
         Activity::Request { line, status: None } => t.event_request_abandoned(line),
         Activity::LoggedIn => t.event_logged_in().into(),

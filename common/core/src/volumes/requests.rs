@@ -38,7 +38,7 @@ pub fn manual_failover(
     let host = state.agent_name(copy.agent_id);
     if copy.is_corrupt && node.is_none() {
         return Err(format!(
-            "the only copy, on {host}, is corrupt. To use it anyway, add --node {host}"
+            "the only copy, on {host}, is corrupt. To use it anyway, choose {host} as the node"
         ));
     }
     if let Some(absent) =
@@ -46,13 +46,13 @@ pub fn manual_failover(
     {
         let absent = state.agent_name(absent);
         return Err(format!(
-            "{absent} has a newer copy, but is not connected. Wait for it, or add --node {host}"
+            "{absent} has a newer copy, but is not connected. Wait for it, or choose {host} as the node"
         ));
     }
     match volume.silent_owner(state, reports, id).filter(|_| !force) {
         Some(owner) => Err(format!(
             "{} is unreachable and may still be writing to the volume. Make sure that it is \
-             off, then fail over with --force",
+             off, then force the failover",
             state.agent_name(owner)
         )),
         None => Ok(copy.promotion(id, volume)),

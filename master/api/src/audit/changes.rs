@@ -1,6 +1,8 @@
 //! Describes a successful request as the change that it has made, which can be found by its app, node and user.
 
+use crate::authorization::target_path;
 use crate::endpoint::RouteMatch;
+use crate::transport::query::Query;
 use bramble_core::model::{AgentId, AppId, DataItem, JobName, NodeId, State};
 use bramble_protocol::journal::{Activity, Object, Record, Verb};
 use bramble_protocol::operations::{self as op, Endpoint, Operation};
@@ -16,6 +18,9 @@ const CHANGES: &[(&Endpoint, Verb, Object)] = &[
     (op::MoveVolume::ENDPOINT, Verb::Moved, Object::Volume),
     (op::RollBackVolume::ENDPOINT, Verb::RolledBack, Object::Volume),
     (op::ImportVolume::ENDPOINT, Verb::Replaced, Object::Volume),
+    (op::ExportVolume::ENDPOINT, Verb::Downloaded, Object::Volume),
+    (op::DownloadBackup::ENDPOINT, Verb::Downloaded, Object::Backup),
+    (op::DownloadEncryptedBackup::ENDPOINT, Verb::Downloaded, Object::Backup),
     (op::PutSecret::ENDPOINT, Verb::Changed, Object::Secret),
     (op::RemoveSecret::ENDPOINT, Verb::Deleted, Object::Secret),
     (op::RemoveNetwork::ENDPOINT, Verb::Deleted, Object::Network),
@@ -52,7 +57,12 @@ pub(super) enum Effect {
 }
 
 /// Must be called before the request is served, because that may remove the object.
-pub(super) fn effect(state: &State, endpoint: &Endpoint, target: &RouteMatch) -> Option<Effect> {
+pub(super) fn effect(
+    state: &State,
+    endpoint: &Endpoint,
+    target: &RouteMatch,
+    query: &Query,
+) -> Option<Effect> {
     let first = target.params.first();
     let node = || {
         let by_id = state.nodes.get(&NodeId::new(first)).map(|node| node.name.clone());
@@ -74,6 +84,11 @@ pub(super) fn effect(state: &State, endpoint: &Endpoint, target: &RouteMatch) ->
         return Some(Effect::Reported(Record::new(Activity::VolumeFailedOver {
             volume: volume()?.name.clone(),
         })));
+    }
+    if is(op::ExecInTask::ENDPOINT) {
+        let verb = if query.get("path").is_some() { Verb::Copied } else { Verb::Entered };
+        let activity = Activity::Changed { verb, object: Object::Workload, name: first.into() };
+        return Some(Effect::Own(Record::of(&AppId::new(target_path(target)), activity)));
     }
     let &(_, verb, object) = CHANGES.iter().find(|(other, ..)| is(other))?;
     let changed = |name: String| Record::new(Activity::Changed { verb, object, name });

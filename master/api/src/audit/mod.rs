@@ -95,7 +95,10 @@ impl<'a> AuditGuard<'a> {
         let is_optional = OPTIONAL.iter().any(|optional| optional.name == endpoint.name);
         let actor = is_recorded.then(|| actor(call));
         let effect = actor.as_ref().and_then(|_| {
-            call.shared.api.store.read(|state| changes::effect(state, endpoint, target))
+            call.shared
+                .api
+                .store
+                .read(|state| changes::effect(state, endpoint, target, &call.query))
         });
         if let (Some(Effect::Reported(record)), Ok(master)) = (&effect, call.api().master()) {
             master.journal.attribute(record, actor.clone());
@@ -123,7 +126,8 @@ impl<'a> AuditGuard<'a> {
 impl Drop for AuditGuard<'_> {
     fn drop(&mut self) {
         let (call, notes) = (self.call, std::mem::take(&mut *self.call.audit.0.lock()));
-        let has_succeeded = self.status.is_some_and(|status| status.is_success());
+        let has_succeeded =
+            self.status.is_some_and(|status| status.is_success() || status.is_informational());
         if let (Some(Effect::Reported(record)), Ok(master)) = (&self.effect, call.api().master())
             && self.status.is_some()
             && !has_succeeded

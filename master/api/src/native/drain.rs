@@ -156,9 +156,11 @@ fn describe_drain_status(state: &State, agent_id: &AgentId, status: &DrainStatus
         DrainStatus::Unreachable => {
             "its agent is unreachable; the app's unreachableStrategy applies".into()
         }
-        DrainStatus::Data => "cannot migrate: its app has a volume on this node. Drain with \
-             --move-volumes, or run `bramble volume move`"
-            .into(),
+        DrainStatus::Data => {
+            "cannot migrate: its app has a volume on this node. Drain the node with \
+             its volumes, or move them with `bramble volume move`"
+                .into()
+        }
         DrainStatus::VolumeBlocked => "cannot migrate until its volume has moved".into(),
         DrainStatus::Device => {
             "cannot migrate: it uses a device on this node. Unplug the device to move the \

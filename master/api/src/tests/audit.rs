@@ -46,7 +46,7 @@ async fn requests_are_recorded_with_their_client_but_without_secrets() {
         "/shop/web was deleted by joe (token ci, node1).",
         "Setting allow-privileged was changed by local user (node1).",
         "sent GET /v1/bramble/token: status 200.",
-        "joe (token ci, node1) sent GET /v1/bramble/certificates: status 403.",
+        "joe (token ci, node1) was denied permission for GET /v1/bramble/certificates.",
         "ann (127.0.0.1) sent an invalid password or token.",
     ] {
         assert_eq!(all.text.matches(sentence).count(), 1, "{sentence}: {}", all.text);

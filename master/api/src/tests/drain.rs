@@ -138,7 +138,7 @@ async fn a_task_with_a_persistent_volume_reports_that_it_cannot_migrate() {
         message,
         (
             false,
-            "cannot migrate: its app has a volume on this node. Drain with --move-volumes, or run `bramble volume move`"
+            "cannot migrate: its app has a volume on this node. Drain the node with its volumes, or move them with `bramble volume move`"
         )
     );
     let why = node.get("/v1/bramble/why/p").await.json();

@@ -50,6 +50,10 @@ texts! {
     event_online: "is back online.", "다시 온라인 상태가 되었습니다.", "已恢复在线。", "がオンラインに戻りました。";
     event_power_lost(version): "booted with bramble {version} after a power cut or a system crash.", "정전 또는 시스템 충돌 후 bramble {version}(으)로 부팅했습니다.", "在断电或系统崩溃后开机，运行 bramble {version}。", "が停電またはシステムクラッシュの後に bramble {version} で起動しました。";
     event_request(request, status): "sent {request}: status {status}.", "{request} 요청을 보냈습니다: 상태 {status}.", "发送了 {request}：状态 {status}。", "が {request} を送信しました: ステータス {status}。";
+    event_request_denied(request): "was denied permission for {request}.", "{request} 요청이 권한 부족으로 거부되었습니다.", "因权限不足，{request} 请求被拒绝。", "の {request} は権限がないため拒否されました。";
+    event_entered(user): "ran a command for {user}.", "{user}의 명령을 실행했습니다.", "执行了 {user} 的命令。", "で {user} がコマンドを実行しました。";
+    event_copied(user): "had files copied by {user}.", "{user}이(가) 파일을 복사했습니다.", "的文件由 {user} 复制。", "のファイルを {user} がコピーしました。";
+    event_downloaded(user): "was downloaded by {user}.", "{user}이(가) 다운로드했습니다.", "由 {user} 下载。", "を {user} がダウンロードしました。";
     event_request_abandoned(request): "sent {request} and disconnected.", "{request} 요청을 보낸 뒤 연결을 끊었습니다.", "发送了 {request} 后断开连接。", "が {request} を送信して切断しました。";
     event_restarted(user): "was restarted by {user}.", "{user}이(가) 다시 시작했습니다.", "由 {user} 重启。", "を {user} が再起動しました。";
     event_rolled_back(user): "was rolled back by {user}.", "{user}이(가) 롤백했습니다.", "由 {user} 回滚。", "を {user} がロールバックしました。";

@@ -47,12 +47,17 @@ pub(crate) fn view(context: &Context<'_>) -> View {
                 (section(t.attention(), all_alerts,
                     alerts::list(context, &alerts[..alerts.len().min(ALERTS_MAX)])))
             }
-            (placement(context, &loads))
+            @if has_leader(context) { (placement(context, &loads)) }
             (section(t.recent_events(), html! {
                 a href="/ui/events" { (t.view_all_events()) }
             }, activity::list(context, context.snapshot.events)))
         },
     )
+}
+
+/// Only a leader notices that a node or a task is gone.
+fn has_leader(context: &Context<'_>) -> bool {
+    context.snapshot.alerts.iter().all(|alert| alert.kind != AlertKind::NoQuorum)
 }
 
 fn first_steps(context: &Context<'_>) -> Markup {
@@ -117,8 +122,7 @@ fn totals(context: &Context<'_>, loads: &BTreeMap<&AgentId, Load>) -> Markup {
     };
     let tones = [Tone::Ok, Tone::Busy, Tone::Warn, Tone::Bad];
     let active = context.apps.len() - count(Tone::Off);
-    // Only a leader notices that a node or a task is gone.
-    if context.snapshot.alerts.iter().any(|alert| alert.kind == AlertKind::NoQuorum) {
+    if !has_leader(context) {
         let unknown = |title| {
             card(title, "–".into(), String::new(), html! {}, state(Tone::Warn, t.has_no_leader()))
         };

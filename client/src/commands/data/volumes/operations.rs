@@ -102,7 +102,16 @@ pub(super) async fn fail_over(
             note!("the copy on {} is {} old ({})", replica.host, age(seconds), replica.state);
         }
     }
-    let after = client.send(op::FailOverVolume::new(name), action).await?.parse()?;
+    let response = client.send(op::FailOverVolume::new(name), action).await;
+    let after = response
+        .inspect_err(|error| {
+            if error.status() == Some(http::StatusCode::CONFLICT) {
+                note!(
+                    "note: --node NODE chooses the copy, and --force confirms that the owner is off"
+                );
+            }
+        })?
+        .parse()?;
     // An owner that went back in time can be told to keep the volume.
     if after.host != before.host {
         note_remains(client, name, &before.host, &after).await?;
