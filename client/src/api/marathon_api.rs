@@ -24,11 +24,15 @@ impl Client {
     }
 
     pub async fn apps(&self) -> ApiResult<AppList> {
-        self.marathon(op::ListApps::new(), None).await
+        self.list_apps(op::ListApps::new()).await
+    }
+
+    pub async fn list_apps(&self, request: op::ListApps) -> ApiResult<AppList> {
+        self.marathon(request, None).await
     }
 
     pub async fn apps_with_counts(&self) -> ApiResult<AppList> {
-        self.marathon(op::ListApps::new().embed(&["apps.counts".into()]), None).await
+        self.list_apps(op::ListApps::new().embed(&["apps.counts".into()])).await
     }
 
     /// Returns the apps below a group, with the same details as [`Client::app`].
@@ -109,7 +113,12 @@ impl Client {
     }
 
     pub async fn tasks(&self) -> ApiResult<TaskList> {
-        self.marathon(op::ListTasks::new(), None).await
+        self.tasks_with_prefix(None).await
+    }
+
+    /// Returns the tasks of the apps whose IDs start with `prefix`.
+    pub async fn tasks_with_prefix(&self, prefix: Option<&str>) -> ApiResult<TaskList> {
+        self.marathon(op::ListTasks::new().prefix(prefix), None).await
     }
 
     pub async fn pods(&self) -> ApiResult<Vec<Pod>> {

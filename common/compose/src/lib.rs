@@ -12,6 +12,7 @@ mod draft;
 mod error;
 mod facts;
 mod load;
+mod names;
 mod notes;
 mod planner;
 mod resolve;
@@ -29,6 +30,7 @@ pub use facts::Facts;
 pub use load::stored::{load_sent, load_stored, position};
 pub use load::{Lookup, Project, ReadFile, Sources, parse_env_file};
 
+pub use names::AppNames;
 pub use planner::{Identity, Naming, Options, Plan, Request, ScheduledService, plan};
 pub use resolve::image_volumes::{IMAGE_VOLUME_MIB, missing_image_volumes};
 pub use resolve::port_checks::check_start;

@@ -99,6 +99,28 @@ fn an_unchanged_project_takes_two_requests() {
     );
 }
 
+#[e2e(seconds = 15)]
+fn lists_can_be_limited_to_one_project() {
+    let node = started("n1");
+    project(&node, &[("compose.yaml", &format!("services: {{web: {{{SERVICE}}}}}"))]);
+    for name in ["shop", "blog"] {
+        succeed(here(&node, &format!("-p {name} up -d --wait")));
+    }
+    for path in [
+        "/v2/apps?name=shop-web-1",
+        "/v2/apps?name=shop",
+        "/v2/tasks?prefix=/shop/",
+        "/v1/bramble/containers?prefix=/shop/",
+        "/v1/bramble/networks?members=true&prefix=/shop/",
+    ] {
+        let list = node.get(path).to_string();
+        assert!(list.contains("/shop/web") && !list.contains("blog"), "{path}: {list}");
+    }
+    node.succeeds(&["exec", "shop-web-1", "sh", "-c", "exit 0"]);
+    let events = node.get("/v1/bramble/events").to_string();
+    assert!(events.contains("ran a command for local user"), "{events}");
+}
+
 #[e2e(seconds = 20)]
 fn only_the_changes_of_a_read_only_directory_are_sent() {
     let node = started("n1");

@@ -87,8 +87,12 @@ pub async fn run(client: &Client, global: &GlobalArgs, command: NetworkCommand) 
 
 /// Returns the apps and pods on networks, by id. The map is empty if the server has no networks or
 /// no master responds.
-pub(in crate::commands) async fn members(client: &Client) -> BTreeMap<String, NetworkMember> {
-    let Ok(response) = client.call(op::ListNetworks::new().members(true)).await else {
+pub(in crate::commands) async fn members(
+    client: &Client,
+    prefix: Option<&str>,
+) -> BTreeMap<String, NetworkMember> {
+    let Ok(response) = client.call(op::ListNetworks::new().members(true).prefix(prefix)).await
+    else {
         return BTreeMap::new();
     };
     response.parse().unwrap_or_default().members

@@ -44,7 +44,8 @@ pub(super) async fn ps(
     }
     let mut services = selected.await?;
     if args.has_filters() {
-        let matching = ps::containers(client, &args).await?;
+        let ids = Vec::from_iter(services.iter().map(|service| service.id.to_string()));
+        let matching = ps::containers(client, &args, Some(ps::common_prefix(&ids))).await?;
         services.retain(|service| {
             matching.iter().any(|container| container.app == service.id.as_str())
         });
@@ -61,7 +62,10 @@ async fn containers(
     services: &[String],
 ) -> Result<Vec<ContainerView>> {
     let ids = app_ids(client, source, services).await?;
-    let mut all = client.call(op::ListContainers::new()).await?.parse()?;
+    let mut all = client
+        .call(op::ListContainers::new().prefix(Some(ps::common_prefix(&ids))))
+        .await?
+        .parse()?;
     all.retain(|container| ids.contains(&container.app));
     Ok(all)
 }

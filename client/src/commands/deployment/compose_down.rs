@@ -5,7 +5,7 @@ use super::project_args::SourceArgs;
 use crate::api::Client;
 use crate::commands::terminal::confirm;
 use crate::commands::wait::{Until, WaitArgs};
-use crate::commands::workloads::groups;
+use crate::commands::workloads::{groups, ps};
 use crate::output::note;
 use anyhow::{Result, ensure};
 use bramble_protocol::native::{ControlAction, ControlRequest, ProjectPatch, Target};
@@ -30,8 +30,10 @@ pub(super) struct RemoveArgs {
 }
 
 pub(super) async fn remove(client: &Client, source: &SourceArgs, args: RemoveArgs) -> Result<u8> {
-    let containers = client.call(op::ListContainers::new()).await?.parse()?;
     let mut services = find(client, source, &args.services).await?.services;
+    let deployed = Vec::from_iter(services.iter().map(|service| service.id.to_string()));
+    let request = op::ListContainers::new().prefix(Some(ps::common_prefix(&deployed)));
+    let containers = client.call(request).await?.parse()?;
     services.retain(|service| {
         let mut own = containers.iter().filter(|it| it.app == service.id.as_str()).peekable();
         let has_exited = (service.instances == 0 || own.peek().is_some())

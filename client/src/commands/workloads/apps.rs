@@ -81,7 +81,7 @@ fn parse_scale(text: &str) -> Result<Scale, String> {
 
 pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
     let Some(list) = global.print_or_parse(client.apps().await?)? else { return Ok(0) };
-    let members = network::members(client).await;
+    let members = network::members(client, None).await;
     let mut head = vec![
         "ID",
         "INSTANCES",

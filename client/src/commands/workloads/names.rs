@@ -4,10 +4,8 @@ use crate::api::Client;
 use crate::api::marathon::App;
 use crate::output::note;
 use anyhow::Result;
-use bramble_compose::project_id;
-use bramble_core::model::{
-    LABEL_CONTAINER_NAME, LABEL_PROJECT, LABEL_WORKING_DIR, NETWORK_LABEL_ALIASES,
-};
+use bramble_compose::{AppNames, project_id};
+use bramble_core::model::{LABEL_PROJECT, LABEL_WORKING_DIR};
 use bramble_protocol::operations as op;
 use http::StatusCode;
 
@@ -29,7 +27,7 @@ pub async fn resolve(client: &Client, name: &str) -> Result<Vec<App>> {
     Ok(apps)
 }
 
-/// Returns all apps, unless the name is that of an app, a pod or a task.
+/// Returns the apps that have this name, unless it is the ID of an app, a pod or a task.
 async fn candidates(client: &Client, name: &str) -> Result<Option<Vec<App>>> {
     let is_unknown = |error: crate::api::ClientError| {
         matches!(error.status(), Some(StatusCode::NOT_FOUND | StatusCode::UNPROCESSABLE_ENTITY))
@@ -40,21 +38,21 @@ async fn candidates(client: &Client, name: &str) -> Result<Option<Vec<App>>> {
     {
         return Ok(None);
     }
-    Ok(Some(client.apps().await?.parse()?.apps))
+    Ok(Some(client.list_apps(op::ListApps::new().name(Some(name))).await?.parse()?.apps))
 }
 
 fn directory() -> std::path::PathBuf {
     std::env::current_dir().and_then(|path| path.canonicalize()).unwrap_or_default()
 }
 
+fn names_of(app: &App) -> AppNames<'_> {
+    let networks = app.networks.iter().map(|network| &network.labels).collect();
+    AppNames { id: &app.id, labels: &app.labels, networks }
+}
+
 /// Returns whether an app's only container has this Docker name. The app need not have an instance.
 fn has_container_name(app: &App, name: &str) -> bool {
-    let generated = || {
-        app.labels.contains_key(LABEL_PROJECT)
-            && name.strip_suffix("-1").is_some_and(|base| project_id(base) == project_id(&app.id))
-    };
-    app.instances <= 1
-        && app.labels.get(LABEL_CONTAINER_NAME).map_or_else(generated, |own| own == name)
+    app.instances <= 1 && names_of(app).is_container(name)
 }
 
 /// Finds the app whose only container has this Docker ID.
@@ -103,11 +101,7 @@ pub async fn resolve_one(client: &Client, name: &str) -> String {
 }
 
 fn select(mut apps: Vec<App>, name: &str, directory: &std::path::Path) -> Vec<App> {
-    let (group, short) = (format!("/{}/", name.trim_matches('/')), project_id(name));
-    let is_member = |app: &App| {
-        app.id.starts_with(&group)
-            || (!name.contains('/') && app.labels.get(LABEL_PROJECT) == Some(&short))
-    };
+    let is_member = |app: &App| names_of(app).is_member_of(name);
     let is_local_service = |app: &App| {
         let is_here = match app.labels.get(LABEL_WORKING_DIR) {
             Some(own) => directory == own.as_str(),
@@ -119,15 +113,9 @@ fn select(mut apps: Vec<App>, name: &str, directory: &std::path::Path) -> Vec<Ap
                         .as_ref()
             }
         };
-        is_here
-            && app.labels.contains_key(LABEL_PROJECT)
-            && app.id.rsplit('/').next() == Some(&short)
+        is_here && names_of(app).is_service(name)
     };
-    let has_alias = |app: &App| {
-        let aliases =
-            app.networks.iter().filter_map(|network| network.labels.get(NETWORK_LABEL_ALIASES));
-        aliases.flat_map(|all| all.split(',')).any(|alias| alias.eq_ignore_ascii_case(name))
-    };
+    let has_alias = |app: &App| names_of(app).has_alias(name);
     if apps.iter().any(is_member) {
         apps.retain(is_member);
     } else if apps.iter().any(is_local_service) {
@@ -159,6 +147,7 @@ pub fn in_start_order(mut apps: Vec<App>) -> Vec<Vec<App>> {
 mod tests {
     use super::*;
     use crate::api::fixture;
+    use bramble_core::model::NETWORK_LABEL_ALIASES;
     use serde_json::json;
 
     #[test]

@@ -62,15 +62,26 @@ impl PsArgs {
 }
 
 /// Returns the selected instances as Docker's containers.
-pub async fn containers(client: &Client, args: &PsArgs) -> Result<Vec<ContainerView>> {
+pub async fn containers(
+    client: &Client,
+    args: &PsArgs,
+    prefix: Option<&str>,
+) -> Result<Vec<ContainerView>> {
     let filters = args.filters();
-    let mut all = client.call(op::ListContainers::new()).await?.parse()?;
+    let mut all = client.call(op::ListContainers::new().prefix(prefix)).await?.parse()?;
     all.retain(|ContainerView { app, name, state, health, node, .. }| {
         let health = if health.is_empty() { "-" } else { health };
         (args.all || state != "exited" || filters.iter().any(Filter::selects_exited))
             && TaskFacts { app, name, status: state, health, node }.pass(&filters)
     });
     Ok(all)
+}
+
+/// Returns the longest prefix of all `ids`, by which the master leaves out most other apps.
+pub fn common_prefix(ids: &[String]) -> &str {
+    let first = ids.first().map_or("", String::as_str);
+    let mut prefixes = (0..=first.len()).rev().filter_map(|end| first.get(..end));
+    prefixes.find(|prefix| ids.iter().all(|id| id.starts_with(prefix))).unwrap_or_default()
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u8> {
@@ -96,7 +107,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u
 }
 
 /// Lists the tasks of the apps, pods and frameworks that `scope` yields, or all. Over a long link, the number of
-/// consecutive requests decides the duration, so `scope` runs beside the first ones.
+/// consecutive requests decides the duration, so `scope` runs beside those that do not depend on it.
 pub async fn list(
     client: &Client,
     json: bool,
@@ -107,25 +118,48 @@ pub async fn list(
         scope.as_ref().is_none_or(|all| all.iter().any(|it| it == id))
     };
     if let Some(Format::Template(template)) = &args.format {
-        let (scope, mut all) = tokio::try_join!(scope, containers(client, args))?;
+        let scope = scope.await?;
+        let mut all = containers(client, args, scope.as_deref().map(common_prefix)).await?;
         all.retain(|container| contains(&scope, &container.app));
         return print(&template.render(&all)).map(|()| 0);
     }
     let json = json || matches!(args.format, Some(Format::Json));
     let filters = args.filters();
-    // Without a leader, the names of containers are unknown.
-    let named = if filters.is_empty() {
-        Vec::new()
-    } else {
-        containers(client, args).await.unwrap_or_default()
-    };
     for node in filters.iter().filter_map(Filter::node) {
         require_node(client, node).await?;
     }
     let needs_names = !filters.is_empty() || !(json || args.quiet);
     let names = async { if needs_names { names(client).await } else { BTreeMap::new() } };
-    let (scope, response, names) = tokio::join!(Box::pin(scope), client.tasks(), names);
-    let (scope, mut response) = (scope?, response?);
+    let of_frameworks =
+        async { if args.quiet { Vec::new() } else { client.visible_framework_tasks(None).await } };
+    let of_pods =
+        async { if json || args.quiet { Ok(Vec::new()) } else { pods::containers(client).await } };
+    let rest = async {
+        let scope = scope.await?;
+        let prefix = scope.as_deref().map(common_prefix);
+        // Without a leader, the names of containers are unknown.
+        let named = async {
+            if filters.is_empty() {
+                Vec::new()
+            } else {
+                containers(client, args, prefix).await.unwrap_or_default()
+            }
+        };
+        let members = async {
+            if json || args.quiet {
+                BTreeMap::new()
+            } else {
+                network::members(client, prefix).await
+            }
+        };
+        let (response, named, members) =
+            tokio::join!(client.tasks_with_prefix(prefix), named, members);
+        anyhow::Ok((scope, response?, named, members))
+    };
+    let (rest, names, mut of_frameworks, containers) =
+        tokio::join!(Box::pin(rest), names, Box::pin(of_frameworks), of_pods);
+    let (scope, mut response, named, members) = rest?;
+    let prefix = scope.as_deref().map(common_prefix);
     let is_shown = |id: &str| contains(&scope, id);
     let matches = |app: &str, status: &str, health: &str, node: &str| {
         let name = named
@@ -143,8 +177,11 @@ pub async fn list(
     }
     let selects_exited = filters.iter().any(Filter::selects_exited);
     let all = args.all || selects_exited;
-    let mut exited =
-        if all { client.call(op::ListExitedTasks::new()).await?.parse()? } else { Vec::new() };
+    let mut exited = if all {
+        client.call(op::ListExitedTasks::new().prefix(prefix)).await?.parse()?
+    } else {
+        Vec::new()
+    };
     exited.retain(|exit| is_shown(&exit.app) && matches(&exit.app, "exited", "-", &exit.host));
     if args.quiet {
         let running = response.parse()?.tasks.into_iter().map(|task| task.id);
@@ -153,13 +190,7 @@ pub async fn list(
         return print(&String::from_iter(running.chain(exited).map(|id| id + "\n"))).map(|()| 0);
     }
     let is_stale = response.warn_if_incomplete();
-    let of_frameworks =
-        async { if is_stale { Vec::new() } else { client.visible_framework_tasks(None).await } };
-    let members =
-        async { if is_stale || json { BTreeMap::new() } else { network::members(client).await } };
-    let containers = async { if json { Ok(Vec::new()) } else { pods::containers(client).await } };
-    let (mut of_frameworks, members, containers) =
-        tokio::join!(Box::pin(of_frameworks), members, containers);
+
     of_frameworks.retain(|task| is_shown(&task.framework) || is_shown(&task.id));
     for name in args.names.iter().filter(|name| !is_stale && is_shown(name)) {
         if of_frameworks.iter().all(|task| task.id != *name) {
@@ -237,7 +268,7 @@ pub async fn list(
     }
     if all && !is_stale {
         let tasks = response.parse()?.tasks;
-        for app in client.apps().await?.parse()?.apps {
+        for app in client.list_apps(op::ListApps::new().id(prefix)).await?.parse()?.apps {
             let is_service = is_shown(&app.id) && app.labels.contains_key(LABEL_PROJECT);
             if is_service && tasks.iter().all(|task| task.app_id != app.id) {
                 let state = match app.instances {

@@ -15,7 +15,7 @@ operations! {
         POST SetLogLevel: Admin;
     }
     "/v2/apps" () Leader {
-        GET ListApps: View ?(embed: Vec<String>, cmd: Option<String>, id: Option<String>, label: Vec<String>);
+        GET ListApps: View ?(embed: Vec<String>, cmd: Option<String>, id: Option<String>, label: Vec<String>, name: Option<String>);
         POST CreateApp: Change ?(force: bool, dry_run: bool);
         PUT PutApps: Change ?(force: bool, partial_update: Option<bool>);
         PATCH PatchApps: Change ?(force: bool);
@@ -68,7 +68,10 @@ operations! {
         DELETE RemovePod: Operate ?(force: bool, wipe: bool);
     }
     "/v2/tasks" () Tasks {
-        GET ListTasks: View Any ?(status: Vec<String>, statuses as "status[]": Vec<String>, container_networks: Vec<String>);
+        GET ListTasks: View Any ?(
+            status: Vec<String>, statuses as "status[]": Vec<String>, container_networks: Vec<String>,
+            prefix: Option<String>
+        );
     }
     "/v2/tasks/delete" () Leader { POST KillTasks: Change ?(scale: bool, wipe: bool, force: bool); }
     "/v2/deployments" () Leader { GET ListMarathonDeployments: View; }

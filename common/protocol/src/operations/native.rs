@@ -48,7 +48,7 @@ operations! {
     }
     "/v1/bramble/ended" () Leader {
         /// List recently exited tasks
-        GET ListExitedTasks: View => 200 Vec<TaskExitView>;
+        GET ListExitedTasks: View ?(prefix: Option<String>) => 200 Vec<TaskExitView>;
     }
     "/v1/bramble/tasks/{task+}/logs" (task) Task {
         /// Stream a task's logs
@@ -168,7 +168,7 @@ operations! {
     }
     "/v1/bramble/containers" () Leader {
         /// List instances with their Docker names and IDs
-        GET ListContainers: View ?(name: Option<String>) => 200 Vec<ContainerView>;
+        GET ListContainers: View ?(name: Option<String>, prefix: Option<String>) => 200 Vec<ContainerView>;
     }
     "/v1/bramble/volumes" () Leader {
         /// List volumes
@@ -246,7 +246,7 @@ operations! {
     }
     "/v1/bramble/networks" () Leader {
         /// List networks
-        GET ListNetworks: View ?(members: bool) => 200 Networks;
+        GET ListNetworks: View ?(members: bool, prefix: Option<String>) => 200 Networks;
         /// Create a network
         POST CreateNetwork: Change, NewNetwork => 201 NetworkView;
     }

@@ -121,15 +121,18 @@ pub(super) fn inspect(call: &RequestContext, name: &str) -> Result<Reply, ApiErr
 /// Lists all containers, or the one with a name or an ID, for bramble's own clients.
 pub(super) fn views(
     call: &RequestContext,
-    name: Option<&str>,
+    op: &bramble_protocol::operations::ListContainers,
 ) -> Result<Vec<bramble_protocol::native::ContainerView>, ApiError> {
     let now = call.api().store.now();
     Ok(call.api().store.read(|state| {
-        let found = match name {
+        let prefix = op.prefix.as_deref().unwrap_or_default();
+        let found = match &op.name {
             Some(name) => Vec::from_iter(
                 Container::find(state, name).ok().filter(|found| !found.is_short_id(name)),
             ),
-            None => Container::all(state).collect(),
+            None => {
+                Container::all(state).filter(|it| it.app.id.as_str().starts_with(prefix)).collect()
+            }
         };
         found.iter().map(|container| describe::view(container, now)).collect()
     }))

@@ -17,6 +17,7 @@ use bramble_protocol::journal::{Object, Verb};
 use bramble_protocol::native::{
     MemberInstance, NetworkMember, NetworkTask, NetworkView, Networks, NewNetwork,
 };
+use bramble_protocol::operations as op;
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,9 +27,18 @@ const LABELS_MAX: usize = 32;
 /// Maximum size of a network's label keys and values together.
 const LABEL_BYTES_MAX: usize = 2048;
 
-pub(crate) fn list(call: &RequestContext, with_members: bool) -> Networks {
-    let networks = views(call, |_| true);
-    let members = if with_members { call.api().store.read(members) } else { BTreeMap::new() };
+pub(crate) fn list(call: &RequestContext, op: &op::ListNetworks) -> Networks {
+    let prefix = op.prefix.as_deref();
+    let members = call.api().store.read(|state| {
+        if op.members || prefix.is_some() {
+            members(state, prefix.unwrap_or_default())
+        } else {
+            BTreeMap::new()
+        }
+    });
+    let is_joined =
+        |name: &str| members.values().flat_map(|it| &it.networks).any(|own| own == name);
+    let networks = views(call, |name| prefix.is_none() || is_joined(name));
     Networks { networks, members }
 }
 
@@ -175,12 +185,12 @@ fn tasks(state: &State, network: &str, now: Time) -> Vec<NetworkTask> {
     tasks
 }
 
-fn members(state: &State) -> BTreeMap<String, NetworkMember> {
+fn members(state: &State, prefix: &str) -> BTreeMap<String, NetworkMember> {
     let networks = |app: &App| -> Vec<String> {
         state.attachments_of(app).into_iter().map(|attachment| attachment.network).collect()
     };
     let mut members: BTreeMap<String, NetworkMember> = BTreeMap::new();
-    for (id, record) in &state.apps {
+    for (id, record) in state.apps.iter().filter(|(id, _)| id.as_str().starts_with(prefix)) {
         let networks = networks(&record.app);
         if !networks.is_empty() {
             let member = members.entry(id.to_string()).or_default();
@@ -188,7 +198,7 @@ fn members(state: &State) -> BTreeMap<String, NetworkMember> {
             member.networks = networks;
         }
     }
-    for instance in state.instances.values() {
+    for instance in state.instances.values().filter(|it| it.app_id.as_str().starts_with(prefix)) {
         let Some(held) = instance.task_address() else { continue };
         let view = MemberInstance {
             address: held.address.to_string(),

@@ -62,7 +62,7 @@ pub(crate) async fn why(call: &RequestContext, id: &AppId) -> Result<Why, ApiErr
 }
 
 /// `GET /v1/bramble/ended`: the recent task exits of all apps, oldest first.
-pub(crate) fn ended(call: &RequestContext) -> Vec<TaskExitView> {
+pub(crate) fn ended(call: &RequestContext, prefix: &str) -> Vec<TaskExitView> {
     let store = &call.api().store;
     let mut all: Vec<TaskExitView> = store.read(|state| {
         let app_exits = |record: &AppRecord| {
@@ -72,7 +72,8 @@ pub(crate) fn ended(call: &RequestContext) -> Vec<TaskExitView> {
                 .map(|exit| task_exit_view(record, exit, store.now()))
                 .collect::<Vec<_>>()
         };
-        state.apps.values().flat_map(app_exits).collect()
+        let selected = state.apps.values().filter(|it| it.app.id.as_str().starts_with(prefix));
+        selected.flat_map(app_exits).collect()
     });
     all.sort_by(|a, b| a.at.cmp(&b.at));
     all

@@ -5,7 +5,7 @@ use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::marathon::selector::Selector;
 use crate::transport::reply::{self, Reply};
-use bramble_core::model::{App, AppId, GroupId, State};
+use bramble_core::model::{App, AppId, GroupId, Network, State};
 use bramble_protocol::operations as op;
 use bramble_protocol::rest::app::canonical;
 use bramble_protocol::rest::error::ErrorBody;
@@ -31,7 +31,7 @@ struct SingleApp {
     app: AppInfo,
 }
 
-/// `GET /v2/apps?cmd=&id=&label=&embed=`.
+/// `GET /v2/apps?cmd=&id=&label=&name=&embed=`.
 pub(crate) fn list(call: &RequestContext, op: &op::ListApps) -> Result<Reply, ApiError> {
     let filter = Filter::of(op)?;
     let (embed, now) = (Embed::of_list(&op.embed), call.api().store.now());
@@ -108,6 +108,7 @@ struct Filter {
     /// Lower-case.
     id: Option<String>,
     labels: Vec<Selector>,
+    name: Option<String>,
 }
 
 impl Filter {
@@ -120,6 +121,7 @@ impl Filter {
             cmd: text(&op.cmd),
             id: text(&op.id),
             labels: labels.collect::<Result<_, _>>()?,
+            name: op.name.clone(),
         })
     }
 
@@ -127,7 +129,20 @@ impl Filter {
         let contains = |text: Option<&str>, part: &Option<String>| {
             part.as_ref().is_none_or(|p| text.is_some_and(|t| t.to_lowercase().contains(p)))
         };
-        contains(app.cmd.as_deref(), &self.cmd)
+        let has_name = |name: &str| {
+            let networks = app
+                .networks
+                .iter()
+                .filter_map(|network| match network {
+                    Network::Container { labels, .. } => Some(labels),
+                    Network::Host | Network::Bridge => None,
+                })
+                .collect();
+            bramble_compose::AppNames { id: app.id.as_str(), labels: &app.labels, networks }
+                .contains(name)
+        };
+        self.name.as_deref().is_none_or(has_name)
+            && contains(app.cmd.as_deref(), &self.cmd)
             && contains(Some(app.id.as_str()), &self.id)
             && self.labels.iter().all(|selector| selector.selects(&app.labels))
     }

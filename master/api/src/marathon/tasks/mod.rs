@@ -14,9 +14,10 @@ use bramble_protocol::operations as op;
 use bramble_protocol::rest::task::{self as rest, TaskJson, TaskList};
 use http::StatusCode;
 
-/// Lists the tasks of all apps.
+/// Lists the tasks of all apps, or of those whose IDs have a prefix.
 pub(crate) fn all(call: &RequestContext, op: op::ListTasks) -> Result<Reply, ApiError> {
-    list(call, &Scope::All, &[op.status, op.statuses].concat(), &op.container_networks)
+    let scope = Scope::Prefixed(op.prefix.unwrap_or_default());
+    list(call, &scope, &[op.status, op.statuses].concat(), &op.container_networks)
 }
 
 /// Lists the tasks of one app.
@@ -68,7 +69,7 @@ fn list(
                     .as_ref()
                     .is_none_or(|w| !state.is_unreachable(task) && w(task.state))
         });
-        let ports = matches!(scope, Scope::All);
+        let ports = matches!(scope, Scope::Prefixed(_));
         Ok::<_, ApiError>(matching.map(|(i, task)| json(state, i, task, ports)).collect())
     })?;
     Ok(reply::json(StatusCode::OK, &TaskList { tasks }))
@@ -76,7 +77,7 @@ fn list(
 
 /// The apps whose tasks a list shows.
 enum Scope {
-    All,
+    Prefixed(String),
     App(AppId),
     Below(String),
 }
@@ -93,9 +94,8 @@ impl Scope {
 
     fn contains(&self, id: &AppId) -> bool {
         match self {
-            Scope::All => true,
             Scope::App(app_id) => app_id == id,
-            Scope::Below(prefix) => id.as_str().starts_with(prefix),
+            Scope::Prefixed(prefix) | Scope::Below(prefix) => id.as_str().starts_with(prefix),
         }
     }
 }
