@@ -54,7 +54,7 @@ use bramble_net::{
 use log_levels::Levels;
 use peer_finder::PeerFinder;
 use std::future::Future;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::{SetOnce, mpsc};
@@ -120,7 +120,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         tracing::error!(error = format!("{error:#}"), "failed to recover the cluster");
         api.recovery.failure = Some(format!("{error:#}"));
     }
-    api.recovery.was_rejected = rejection::is_recorded(&config.data_dir);
+
     let recovery = api.recovery.requested.clone();
     let listeners = api::bind(&api).await?;
     let (http, docker_server) = (listeners.http(), listeners.docker_server());
@@ -172,6 +172,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     used_secrets::erase_token(&config, &identity);
     endpoint.set_identity(identity.clone())?;
     endpoint.persist_in(&identity_dir(&config.data_dir))?;
+    rejection::remember(&config.data_dir, &endpoint);
     let local_id = identity.key.node_id();
     let announcement = Announcement {
         cluster: keys.cluster_id.clone(),
@@ -215,7 +216,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let (relay, relayed) = mpsc::channel(api::RELAYED_WAITING_MAX);
     let components =
         Components { master: master.clone(), agent: agents.clone(), system, relay, is_trial };
-    tokio::spawn(rejection::record(config.data_dir.clone(), endpoint.dismissal()));
+
     let accept_task = tokio::spawn(accept_links(endpoint.clone(), directory.clone(), components));
     let agent = match role {
         NodeRole::Master => None,
@@ -469,10 +470,7 @@ fn artifacts(config: &NodeConfig) -> Result<Option<Arc<Artifacts>>> {
 
 /// Returns the address at which local processes can reach a socket bound to `bound`.
 fn local_connect_address(bound: SocketAddr) -> SocketAddr {
-    let ip = match bound.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
-        ip => ip,
-    };
+    // The IPv6 wildcard covers IPv4, and a host that has disabled IPv6 lacks `::1`.
+    let ip = if bound.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { bound.ip() };
     SocketAddr::new(ip, bound.port())
 }

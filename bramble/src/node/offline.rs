@@ -14,7 +14,7 @@ use bramble_master::backup::{self, AutomaticBackups};
 use bramble_master::clock::WallClock;
 use bramble_master::consensus::{self, ConsensusConfig};
 use bramble_master::membership::bootstrap::identity_dir;
-use bramble_net::{CloseReason, Identity, cluster_id_of};
+use bramble_net::{Identity, cluster_id_of};
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
 use http::StatusCode;
@@ -226,9 +226,7 @@ async fn lock_leaderless_master(
         if let Some(leader) = status["leader"].as_str() {
             bail!("nothing to recover: {leader} is the cluster's leader");
         }
-        let earlier =
-            rejection::is_recorded(&config.data_dir).then(|| CloseReason::Removed.reason());
-        if let Some(verdict) = status["verdict"].as_str().or(earlier) {
+        if let Some(verdict) = status["verdict"].as_str() {
             bail!(
                 "{verdict}. Only if all other masters are lost, stop this node and repeat the command"
             );

@@ -4,6 +4,8 @@ use super::connection::Connection;
 use super::{
     Body, Client, ClientError, TOKEN_VARIABLE, Target, full_body, login_of_agent, variable,
 };
+use crate::output::note;
+use bramble_protocol::REJECTED_HEADER;
 use bramble_protocol::operations::Route;
 use flate2::read::GzDecoder;
 use http::header::CONTENT_ENCODING;
@@ -25,7 +27,8 @@ impl Client {
         body: Body,
     ) -> Result<(HeaderMap, Value), ClientError> {
         // The TLS state is large, and every caller's future would hold copies of it.
-        let (head, bytes) = Box::pin(self.fetch(&route, content_type, body)).await?.into_parts();
+        let (head, bytes) =
+            Box::pin(self.fetch_from_member(&route, content_type, body)).await?.into_parts();
         let value = serde_json::from_slice(&bytes).unwrap_or(Value::Null);
         let uses_token = match &self.authorization {
             Some(sent) => sent.starts_with("Bearer "),
@@ -54,6 +57,36 @@ impl Client {
             Some(_) => ClientError::TokenRefused { target, variable: TOKEN_VARIABLE },
             None => ClientError::SessionExpired { target },
         }
+    }
+
+    /// Turns to other nodes if the cluster has rejected the one that responds. Such a node changes nothing.
+    async fn fetch_from_member(
+        &self,
+        route: &Route,
+        content_type: &str,
+        body: Body,
+    ) -> Result<Response<Vec<u8>>, ClientError> {
+        if !matches!(self.target, Target::Https(_))
+            || hyper::body::Body::size_hint(&body).exact().is_none()
+        {
+            return self.fetch(route, content_type, body).await;
+        }
+        let content =
+            body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
+        let is_rejected =
+            |response: &Response<Vec<u8>>| response.headers().contains_key(REJECTED_HEADER);
+        let first = self.fetch(route, content_type, full_body(&content)).await?;
+        let alternatives =
+            if is_rejected(&first) { self.session.alternatives() } else { Vec::new() };
+        for address in alternatives {
+            self.session.prefer(&address);
+            let response = self.fetch(route, content_type, full_body(&content)).await?;
+            if !is_rejected(&response) {
+                note!("the login's node was removed from the cluster; using {address}");
+                return Ok(response);
+            }
+        }
+        Ok(first)
     }
 
     /// Chooses the connection. A read is repeated on a new one if the reused one has failed.

@@ -52,7 +52,7 @@ pub(super) async fn connect_any(
     })
 }
 
-fn candidates<'a>(login: &'a Login, last_used: Option<&'a str>) -> Vec<&'a str> {
+pub(super) fn candidates<'a>(login: &'a Login, last_used: Option<&'a str>) -> Vec<&'a str> {
     let others = login.nodes.addresses.iter().map(String::as_str);
     let mut addresses = Vec::new();
     for address in last_used.into_iter().chain([login.address.as_str()]).chain(others) {

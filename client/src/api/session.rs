@@ -62,6 +62,20 @@ impl Session {
         Ok(connection)
     }
 
+    /// Returns the addresses of the login's cluster, besides the one in use.
+    pub fn alternatives(&self) -> Vec<String> {
+        let Some(Current { login, address }) = &*self.current.lock() else { return Vec::new() };
+        failover::candidates(login, Some(address)).into_iter().skip(1).map(String::from).collect()
+    }
+
+    /// Makes the next connection try this address first.
+    pub fn prefer(&self, address: &str) {
+        self.idle.clear();
+        if let Some(current) = self.current.lock().as_mut() {
+            current.address = address.into();
+        }
+    }
+
     /// Uses another port from now on, because this client has moved the API there.
     pub fn move_to(&self, port: u16) {
         self.has_moved_api.store(true, Ordering::Relaxed);

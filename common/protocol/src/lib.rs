@@ -79,6 +79,9 @@ pub fn acme_certificate_secret(host: &str) -> String {
     format!("{ACME_CERTIFICATE_PREFIX}{}", host.replace('*', "_"))
 }
 
+/// Marks the responses of a node that its cluster has rejected. The request has changed nothing.
+pub const REJECTED_HEADER: &str = "x-bramble-rejected";
+
 /// The file in a node's run directory with its agent's current alerts, as CBOR. `bramble doctor`
 /// reads it when no leader can be reached.
 pub const ALERTS_FILE: &str = "alerts";

@@ -142,12 +142,18 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
     }
     let to_login = web_ui::redirect_to_login(&request);
     let form_language = web_ui::form_language(&request);
+    let is_rejected = *shared.api.dismissal.borrow() == Some(CloseReason::Removed);
     let mut reply = match (serve(shared, origin, request).await, form_language) {
         (Err(error), Some(language)) if error.status() == StatusCode::SERVICE_UNAVAILABLE => {
-            web_ui::unavailable(language, &error)
+            web_ui::unavailable(language, &error, is_rejected)
         }
         (result, _) => result.unwrap_or_else(|error| error.reply()),
     };
+    if is_rejected {
+        reply
+            .headers_mut()
+            .insert(bramble_protocol::REJECTED_HEADER, header::HeaderValue::from_static("true"));
+    }
     if reply.status() != StatusCode::UNAUTHORIZED {
         return Ok(reply);
     }

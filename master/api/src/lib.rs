@@ -120,8 +120,6 @@ pub struct Recovery {
     pub requested: CancellationToken,
     /// Why the recovery at this start has failed.
     pub failure: Option<String>,
-    /// The cluster has rejected this node before this start.
-    pub was_rejected: bool,
 }
 
 pub use web_ui::recovery::LEADERLESS_MIN;

@@ -3,6 +3,7 @@
 use crate::links;
 use crate::texts::Language;
 use bramble_core::alerts::Alert;
+use bramble_core::alerts::AlertKind;
 use bramble_core::condition::{self, Health};
 use bramble_core::model::{
     Agent, AgentId, AppId, InstanceId, NodeId, Offer, Permissions, Role, State, Time, Vitals,
@@ -129,6 +130,11 @@ impl<'a> Context<'a> {
     pub fn new(snapshot: ClusterSnapshot<'a>, request: Request<'a>) -> Self {
         let apps = condition::of_all(snapshot.state, snapshot.now);
         Self { snapshot, request, state: snapshot.state, t: request.language, apps }
+    }
+
+    /// Only a leader notices that a node or a task is gone.
+    pub fn has_leader(&self) -> bool {
+        self.snapshot.alerts.iter().all(|alert| alert.kind != AlertKind::NoQuorum)
     }
 
     pub fn health(&self, id: &AppId) -> Option<&Health<'a>> {

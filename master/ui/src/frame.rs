@@ -123,7 +123,7 @@ fn banners(context: &Context<'_>) -> Markup {
                     }
                 }
             }
-            p #stale .banner.warn hidden { b { (t.no_leader()) } " " (t.no_leader_detail())
+            p #stale .banner.warn hidden[context.has_leader()] { b { (t.no_leader()) } " " (t.no_leader_detail())
                 @if context.request.may(Role::Admin, "/") { " " a href="/ui/recover" { (t.recover()) } } }
         }
     }

@@ -184,3 +184,38 @@ fn a_url_selects_the_cluster_that_responds_there() {
     let output = remotely(&cluster, &["--url", URL, "app", "ls"], "");
     assert!(!output.status.success(), "{output:?}");
 }
+
+#[e2e(slots = 3, seconds = 30)]
+fn a_login_leaves_a_master_that_a_recovery_has_removed() {
+    let mut plans = hosts(3, 0);
+    plans.extend(["unused", "laptop"].map(|name| Host::new(name, "agent")));
+    let mut cluster = Cluster::of(plans, 3);
+    cluster.start_some(3);
+    let survivor = cluster.lab.node(0);
+    assert!(
+        survivor
+            .bramble_with_input(&["user", "create", "ann", "admin"], b"correct horse")
+            .status
+            .success()
+    );
+    let (url, fingerprint) = (
+        format!("https://{}:8080", cluster.lab.address(1)),
+        survivor.succeeds(&["ca", "--fingerprint"]),
+    );
+    let login = ["login", &url, "--user", "ann", "--fingerprint", fingerprint.trim()];
+    cluster.wait_for("the login", || {
+        remotely(&cluster, &login, "correct horse").status.success().then_some(())
+    });
+    (0..3).for_each(|host| cluster.lab.power_off(host));
+    cluster.lab.boot(0);
+    let data = cluster.lab.node(0).data_dir().display().to_string();
+    cluster.lab.node(0).succeeds(&["recover", "--yes", "--data-dir", &data]);
+    cluster.lab.start([0]);
+    cluster.lab.power_on(1);
+    cluster.wait_for("the rejection", || {
+        cluster.try_get(1, "/v1/bramble/status")?["verdict"].as_str().map(drop)
+    });
+    let output = remotely(&cluster, &["network", "create", "back"], "");
+    assert!(output.status.success(), "{output:?}");
+    cluster.lab.node(0).succeeds(&["network", "inspect", "back"]);
+}

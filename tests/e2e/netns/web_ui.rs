@@ -182,4 +182,11 @@ fn the_web_ui_recovers_a_lost_quorum_on_a_follower() {
     cluster.lab.power_on(old);
     cluster.wait_for("the API", || cluster.try_get(old, "/v1/bramble/status"));
     refuses(cluster.lab.node(old));
+    // The third master has not heard of the recovery, and would have a majority with this one.
+    let third = (last + 2) % 3;
+    cluster.lab.power_on(third);
+    cluster.wait_for("the API", || cluster.try_get(third, "/v1/bramble/status"));
+    bramble_tests::throughout(std::time::Duration::from_secs(8), "no second leader", || {
+        [old, third].iter().all(|host| cluster.leader_seen_by(*host).is_none())
+    });
 }

@@ -21,6 +21,8 @@ const CHANGES: &[(&Endpoint, Verb, Object)] = &[
     (op::ExportVolume::ENDPOINT, Verb::Downloaded, Object::Volume),
     (op::DownloadBackup::ENDPOINT, Verb::Downloaded, Object::Backup),
     (op::DownloadEncryptedBackup::ENDPOINT, Verb::Downloaded, Object::Backup),
+    (op::StreamBackupData::ENDPOINT, Verb::Downloaded, Object::Data),
+    (op::RecordBackup::ENDPOINT, Verb::Created, Object::Backup),
     (op::PutSecret::ENDPOINT, Verb::Changed, Object::Secret),
     (op::RemoveSecret::ENDPOINT, Verb::Deleted, Object::Secret),
     (op::RemoveNetwork::ENDPOINT, Verb::Deleted, Object::Network),
@@ -91,6 +93,8 @@ pub(super) fn effect(
         return Some(Effect::Own(Record::of(&AppId::new(target_path(target)), activity)));
     }
     let &(_, verb, object) = CHANGES.iter().find(|(other, ..)| is(other))?;
+    let is_new_job = is(op::PutJob::ENDPOINT) && !state.jobs.contains_key(&JobName::new(first));
+    let verb = if is_new_job { Verb::Created } else { verb };
     let changed = |name: String| Record::new(Activity::Changed { verb, object, name });
     let within = |path: AppId, name| Record { path: Some(path), ..changed(name) };
     Some(Effect::Own(match object {

@@ -50,10 +50,11 @@ pub(crate) fn form_language(request: &Request<Body>) -> Option<Language> {
 }
 
 /// Shows the login form in response to a form that the cluster cannot serve.
-pub(crate) fn unavailable(language: Language, error: &ApiError) -> Reply {
+pub(crate) fn unavailable(language: Language, error: &ApiError, is_rejected: bool) -> Reply {
+    let stage = if is_rejected { LoginStage::Rejected } else { LoginStage::NoLeader };
     let message = error.message();
     let shown = Some((LoginError::Invalid(&message), ""));
-    let form = LoginForm { next: "/ui/", error: shown, stage: LoginStage::NoLeader };
+    let form = LoginForm { next: "/ui/", error: shown, stage };
     page(error.status(), bramble_ui::login(language, form))
 }
 

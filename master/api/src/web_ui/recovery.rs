@@ -7,7 +7,6 @@ use crate::login;
 use crate::transport::reply::Reply;
 use axum::body::Body;
 use bramble_core::model::{Role, role_at};
-use bramble_net::CloseReason;
 
 use bramble_ui::RecoveryStage;
 use http::StatusCode;
@@ -26,8 +25,7 @@ fn ineligible(call: &RequestContext, status: StatusCode) -> Option<Reply> {
     if !call.api().is_master() {
         return Some(show(call, status, RecoveryStage::NotMaster));
     }
-    let earlier = call.shared.recovery.was_rejected.then_some(CloseReason::Removed);
-    let reason = call.api().dismissal().or(earlier)?.message();
+    let reason = call.api().dismissal()?.message();
     Some(show(call, status, RecoveryStage::Rejected(&reason)))
 }
 

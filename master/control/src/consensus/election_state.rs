@@ -16,6 +16,8 @@ pub(super) struct ElectionState {
     active_at: Mutex<Option<Instant>>,
     profile: Mutex<Profile>,
     abstains: AtomicBool,
+    /// Set while the master belongs to a membership that a recovery has replaced.
+    pub is_superseded: AtomicBool,
 }
 
 impl ElectionState {

@@ -327,6 +327,11 @@ impl Consensus {
         self.election.abstain(enabled);
     }
 
+    /// Stops (`true`) or resumes (`false`) helping other masters to win elections.
+    pub fn set_superseded(&self, is_superseded: bool) {
+        self.election.is_superseded.store(is_superseded, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Transfers leadership before this master stops: disables campaigning and steps down. Returns
     /// whether another master became the leader within `timeout`.
     pub async fn transfer_leadership(&self, timeout: Duration) -> bool {

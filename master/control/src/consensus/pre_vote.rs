@@ -17,6 +17,7 @@ use openraft::ServerState;
 use openraft::rt::WatchReceiver;
 use rand::RngExt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -76,7 +77,8 @@ impl Voter {
         if self.raft.metrics().borrow_watched().running_state.is_err() {
             return RaftReply::DECLINED;
         }
-        let is_free = self.election.has_expired() && !self.disk.is_writing();
+        let is_superseded = self.election.is_superseded.load(Ordering::Relaxed);
+        let is_free = self.election.has_expired() && !self.disk.is_writing() && !is_superseded;
         RaftReply::PreVote(is_free && candidate_last >= self.disk.watermark().last)
     }
 }

@@ -79,6 +79,10 @@ fn record_of(state: &State, event: &Event) -> Option<Record> {
             Record::new(Activity::NodeJoined).on(&state.nodes.get(node_id)?.name)
         }
         Event::KeysReplaced => Record::new(Activity::KeysRotated),
+        // A node that rejoins replaces its earlier identity.
+        Event::NodeRemoved { name, .. } if state.nodes.values().any(|node| node.name == *name) => {
+            return None;
+        }
         Event::NodeRemoved { name, .. } => Record::new(Activity::NodeRemoved).on(name),
         Event::AgentReachable { agent_id, reachable: true } => {
             of_agent(agent_id, Activity::NodeOnline)

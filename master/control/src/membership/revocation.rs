@@ -44,7 +44,9 @@ impl Revocation {
             if removed.contains(&self.node_id) || notified {
                 self.consensus.abstain(true);
             }
-            // Masters that `recover` has removed can still form a quorum among themselves.
+            // Masters that `recover` has removed can still form a quorum among themselves. One that an ordinary removal
+            // concerns has it in its log, and may still be needed to complete that change.
+            self.consensus.set_superseded(notified && !removed.contains(&self.node_id));
             if notified && self.consensus.is_leader() {
                 let _not_leading = self.consensus.step_down().await;
             }

@@ -51,6 +51,17 @@ pub fn condition(t: Language, condition: Condition) -> (Tone, &'static str) {
     }
 }
 
+impl crate::context::Context<'_> {
+    /// Withdraws a good status that may be out of date.
+    pub(crate) fn current(&self, status: (Tone, &'static str)) -> (Tone, &'static str) {
+        if status.0 == Tone::Ok && !self.has_leader() {
+            (Tone::Off, self.t.status_unknown())
+        } else {
+            status
+        }
+    }
+}
+
 pub fn phase(t: Language, phase: Phase) -> (Tone, &'static str) {
     match phase {
         Phase::Failed => (Tone::Bad, t.failed()),

@@ -40,6 +40,7 @@ texts! {
     networks: "Networks", "네트워크", "网络", "ネットワーク";
     next: "Next", "다음", "下一页", "次へ";
     node_rejected_login: "This node was removed from the cluster. Log in on another node.", "이 노드는 클러스터에서 제거되었습니다. 다른 노드에서 로그인하세요.", "此节点已从集群中移除。请在其他节点上登录。", "このノードはクラスターから削除されました。別のノードでログインしてください。";
+    status_unknown: "Unknown", "알 수 없음", "未知", "不明";
     no_leader: "The cluster has no leader.", "클러스터에 리더가 없습니다.", "集群没有领导者。", "クラスターにリーダーがいません。";
     no_leader_detail: "This page shows the last known state. Changes fail until a majority of the masters is online.", "마지막으로 알려진 상태입니다. 마스터 과반수가 온라인이 될 때까지 변경할 수 없습니다.", "此页面显示最后已知的状态。多数主节点上线前无法进行更改。", "最後に確認できた状態を表示しています。マスターの過半数がオンラインになるまで変更できません。";
     no_output: "No output", "출력 없음", "没有输出", "出力はありません";

@@ -210,7 +210,7 @@ fn group_row(
 fn app_row(context: &Context<'_>, table: &mut Table<'_>, health: &Health<'_>, is_member: bool) {
     let (t, app) = (context.t, &health.record.app);
     let (id, instances) = (app.id.as_str(), u64::from(app.instances));
-    let (tone, label) = condition(t, health.condition);
+    let (tone, label) = context.current(condition(t, health.condition));
     let name = if is_member { app.id.segments().next_back().unwrap_or(id) } else { id };
     let items = html! {
         a href=(links::logs_url(id, "")) { (t.view_logs()) }

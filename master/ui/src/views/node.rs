@@ -119,8 +119,10 @@ fn tasks(context: &Context<'_>, id: &AgentId) -> Markup {
         t.age(),
     ]);
     for (phase, instance, task) in shown {
-        let ((tone, label), (name, url)) =
-            (components::phase(t, *phase), links::workload(state, &instance.app_id));
+        let ((tone, label), (name, url)) = (
+            context.current(components::phase(t, *phase)),
+            links::workload(state, &instance.app_id),
+        );
         table.row(
             instance.id.as_str(),
             [

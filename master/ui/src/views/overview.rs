@@ -4,7 +4,7 @@ use super::nodes::{self, Load};
 use crate::components::{self, Amount, Header, Tone, icon, opener, section, segments, state, time};
 use crate::context::{Context, View};
 use crate::{activity, alerts, links};
-use bramble_core::alerts::AlertKind;
+
 use bramble_core::condition::{self, Phase};
 use bramble_core::model::{Agent, AgentId, AppId, Role};
 use maud::{Markup, html};
@@ -47,17 +47,12 @@ pub(crate) fn view(context: &Context<'_>) -> View {
                 (section(t.attention(), all_alerts,
                     alerts::list(context, &alerts[..alerts.len().min(ALERTS_MAX)])))
             }
-            @if has_leader(context) { (placement(context, &loads)) }
+            @if context.has_leader() { (placement(context, &loads)) }
             (section(t.recent_events(), html! {
                 a href="/ui/events" { (t.view_all_events()) }
             }, activity::list(context, context.snapshot.events)))
         },
     )
-}
-
-/// Only a leader notices that a node or a task is gone.
-fn has_leader(context: &Context<'_>) -> bool {
-    context.snapshot.alerts.iter().all(|alert| alert.kind != AlertKind::NoQuorum)
 }
 
 fn first_steps(context: &Context<'_>) -> Markup {
@@ -122,7 +117,7 @@ fn totals(context: &Context<'_>, loads: &BTreeMap<&AgentId, Load>) -> Markup {
     };
     let tones = [Tone::Ok, Tone::Busy, Tone::Warn, Tone::Bad];
     let active = context.apps.len() - count(Tone::Off);
-    if !has_leader(context) {
+    if !context.has_leader() {
         let unknown = |title| {
             card(title, "–".into(), String::new(), html! {}, state(Tone::Warn, t.has_no_leader()))
         };

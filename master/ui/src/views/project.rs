@@ -123,7 +123,7 @@ fn overview(context: &Context<'_>, project: &Project<'_>) -> Markup {
             .compose_names(service)
             .map(|(_, name)| name)
             .or(service.id.segments().next_back());
-        let (tone, label) = condition(t, health.condition);
+        let (tone, label) = context.current(condition(t, health.condition));
         let nodes = BTreeSet::from_iter(
             state
                 .instances_of(&service.id)

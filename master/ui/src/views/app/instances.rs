@@ -81,7 +81,7 @@ pub fn table(context: &Context<'_>, record: &AppRecord) -> Markup {
 fn status(context: &Context<'_>, instance: &Instance) -> Markup {
     let (t, task) = (context.t, instance.task.as_ref());
     let phase = condition::phase(context.state, instance, context.snapshot.now);
-    let (tone, label) = components::phase(t, phase);
+    let (tone, label) = context.current(components::phase(t, phase));
     html! {
         (badge(tone, label))
         @if phase == Phase::Failed {

@@ -91,7 +91,7 @@ fn update(app: &App) -> op::Route {
 
 fn header(context: &Context<'_>, health: &Health<'_>) -> Markup {
     let (t, app) = (context.t, &health.record.app);
-    let (id, (tone, label)) = (app.id.as_str(), condition(t, health.condition));
+    let (id, (tone, label)) = (app.id.as_str(), context.current(condition(t, health.condition)));
     let mut parents = vec![(t.apps(), "/ui/apps".to_string())];
     let ends = id.match_indices('/').map(|(index, _)| index).skip(1);
     parents.extend(app.id.segments().zip(ends).map(|(name, end)| {
