@@ -64,6 +64,9 @@ pub(crate) struct Descriptor {
     pub platform: Option<PlatformJson>,
     #[serde(default, deserialize_with = "nullable")]
     pub annotations: BTreeMap<String, String>,
+    /// Where a layer that the registry does not distribute can be downloaded.
+    #[serde(default, deserialize_with = "nullable")]
+    pub urls: Vec<String>,
 }
 
 #[derive(Clone, Debug, Deserialize)]

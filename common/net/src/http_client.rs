@@ -340,13 +340,25 @@ mod tests {
                 "{variable} {url}"
             );
         }
-        let fallback = Some(HttpProxy { url: &shared, exceptions: &["*.lan".into()] });
-        let builder =
-            http_client(Trust::System).no_proxy().resolve("nas.lan", ([127, 0, 0, 1], 0).into());
-        let client =
-            proxy::proxies(|_| None, fallback).into_iter().fold(builder, ClientBuilder::proxy);
-        let request = client.build().unwrap().get(local.replace("127.0.0.1", "nas.lan"));
-        assert_eq!(request.send().await.unwrap().status(), 200);
+        let port = reqwest::Url::parse(&local).unwrap().port().unwrap();
+        for (exception, expected) in [
+            ("*.lan".into(), 200),
+            ("*".into(), 200),
+            (format!("nas.lan:{port}"), 200),
+            (format!("[::2]:{port}, .lan:{port}"), 200),
+            (format!("other.lan:{port}"), 202),
+            ("nas.lan:1".into(), 202),
+        ] {
+            let exceptions: [String; 1] = [exception];
+            let fallback = Some(HttpProxy { url: &shared, exceptions: &exceptions });
+            let builder = http_client(Trust::System)
+                .no_proxy()
+                .resolve("nas.lan", ([127, 0, 0, 1], 0).into());
+            let client =
+                proxy::proxies(|_| None, fallback).into_iter().fold(builder, ClientBuilder::proxy);
+            let request = client.build().unwrap().get(local.replace("127.0.0.1", "nas.lan"));
+            assert_eq!(request.send().await.unwrap().status(), expected, "{exceptions:?}");
+        }
     }
 
     #[tokio::test]

@@ -2,6 +2,7 @@
 
 mod access;
 mod formats;
+mod outage;
 mod spares;
 mod updates;
 

@@ -65,15 +65,24 @@ impl Client {
     ) -> Result<Response, PullError> {
         let mut url = self.api.clone();
         url.set_path(&format!("/v2/{}/{path}", self.repository));
-        let scope = format!("repository:{}:pull", self.repository);
-        self.send_authenticated(&method, url, &headers, Some(scope)).await
+        self.send_authenticated(&method, url, &headers).await
+    }
+
+    /// Requests a URL that a manifest names. It gets no credentials.
+    pub async fn send_foreign(
+        &self,
+        url: &str,
+        headers: &HeaderMap,
+    ) -> Result<Response, PullError> {
+        let url = Url::parse(url).map_err(|_| PullError::Address(url.into()))?;
+        self.accept(self.follow(&Method::GET, url, headers, &RegistryAuth::Anonymous).await?).await
     }
 
     /// Requests the API's root, as `docker login` does. Without credentials, a challenge is a success.
     pub async fn check(&self) -> Result<(), PullError> {
         let (url, headers) = (self.api.clone(), HeaderMap::new());
         if self.credentials.auth != RegistryAuth::Anonymous {
-            return self.send_authenticated(&Method::GET, url, &headers, None).await.map(drop);
+            return self.send_authenticated(&Method::GET, url, &headers).await.map(drop);
         }
         match self.follow(&Method::GET, url, &headers, &RegistryAuth::Anonymous).await? {
             response if response.status() == StatusCode::UNAUTHORIZED => Ok(()),
@@ -86,12 +95,13 @@ impl Client {
         method: &Method,
         url: Url,
         headers: &HeaderMap,
-        scope: Option<String>,
     ) -> Result<Response, PullError> {
         let auth = self.authorization.lock().clone();
         let mut response = self.follow(method, url.clone(), headers, &auth).await?;
         if response.status() == StatusCode::UNAUTHORIZED && self.is_own(response.url()) {
-            let auth = self.authenticate(response.headers(), &self.credentials.auth, scope).await?;
+            let auth = self
+                .authenticate(response.headers(), &self.credentials.auth, scope_of(&url))
+                .await?;
             if auth != RegistryAuth::Anonymous {
                 self.authorization.lock().clone_from(&auth);
                 response = self.follow(method, url, headers, &auth).await?;
@@ -100,7 +110,8 @@ impl Client {
         // Another host gets no credentials, not even its own: a registry could otherwise redirect to any
         // private image that the node may pull.
         if response.status() == StatusCode::UNAUTHORIZED && !self.is_own(response.url()) {
-            let scope = challenge_parameter(response.headers(), "scope");
+            let scope = challenge_parameter(response.headers(), "scope")
+                .or_else(|| scope_of(response.url()));
             let auth =
                 self.authenticate(response.headers(), &RegistryAuth::Anonymous, scope).await?;
             if auth != RegistryAuth::Anonymous {
@@ -191,6 +202,12 @@ impl Client {
             PullError::token_rejected(rejection, subject)
         })
     }
+}
+
+/// Returns the scope of the token for a manifest or a blob.
+fn scope_of(url: &Url) -> Option<String> {
+    let repository = url.path().strip_prefix("/v2/")?.rsplitn(3, '/').nth(2)?;
+    Some(format!("repository:{repository}:pull"))
 }
 
 fn authorized(request: RequestBuilder, auth: &RegistryAuth) -> RequestBuilder {

@@ -17,6 +17,8 @@ use std::time::Duration;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Applies between two chunks of a body, not to the whole body.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// Replaces both for a mirror, so that a lookup still has time for the registry.
+const MIRROR_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 5 });
 const DOCKER_HUB: &str = "docker.io";
 const DOCKER_HUB_API: &str = "index.docker.io";
 
@@ -44,7 +46,15 @@ pub struct Connection<'a> {
     pub no_proxy: &'a [String],
 }
 
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Patience {
+    /// Another source remains, so requests time out soon and are not repeated.
+    Short,
+    Long,
+}
+
 /// A server to request an image from.
+#[derive(Clone)]
 pub(super) struct Endpoint {
     /// `HOST[:PORT]`, as logins name it.
     name: String,
@@ -52,6 +62,7 @@ pub(super) struct Endpoint {
     scheme: Option<String>,
     repository: String,
     subject: Subject,
+    pub patience: Patience,
 }
 
 impl Endpoint {
@@ -60,7 +71,7 @@ impl Endpoint {
         let name = canonical(registry);
         let login_advice = format!("Log in with `bramble registry login {name}`");
         let subject = Subject { reference: String::new(), registry: registry.into(), login_advice };
-        Self { name, scheme: None, repository: String::new(), subject }
+        Self { name, scheme: None, repository: String::new(), subject, patience: Patience::Long }
     }
 
     pub fn of_image(image: &ImageReference) -> Self {
@@ -75,7 +86,8 @@ impl Endpoint {
     /// Returns the same repository at each mirror. A mirror's path is a prefix of its repositories.
     pub fn mirrors(&self, access: &SharedAccess) -> Vec<Self> {
         let urls = access.mirrors.iter().filter(|(registry, _)| *registry == self.name);
-        urls.filter_map(|(_, url)| self.at_mirror(url)).collect()
+        let mirrors = urls.filter_map(|(_, url)| self.at_mirror(url));
+        mirrors.map(|mirror| Self { patience: Patience::Short, ..mirror }).collect()
     }
 
     pub fn at_mirror(&self, text: &str) -> Option<Self> {
@@ -87,6 +99,14 @@ impl Endpoint {
         mirror.scheme = Some(url.scheme().into());
         mirror.subject.reference.clone_from(&self.subject.reference);
         Some(mirror)
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub fn is_mirror(&self) -> bool {
+        self.scheme.is_some()
     }
 
     fn host(&self) -> &str {
@@ -131,15 +151,19 @@ impl Endpoint {
             proxy: access.proxy.as_deref(),
             no_proxy: &access.no_proxy,
         };
+        let (connect_timeout, read_timeout) = match self.patience {
+            Patience::Short => (MIRROR_TIMEOUT, MIRROR_TIMEOUT),
+            Patience::Long => (CONNECT_TIMEOUT, READ_TIMEOUT),
+        };
         let http = (config.http_client)(&connection)
-            .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(READ_TIMEOUT)
+            .connect_timeout(connect_timeout)
+            .read_timeout(read_timeout)
             .redirect(Policy::none())
             .build()
             .map_err(PullError::Client)?;
         let scheme = match &self.scheme {
             Some(scheme) => scheme,
-            None if is_loopback(host) => "http",
+
             // As in Docker, an insecure registry is tried with HTTPS first.
             None if is_insecure
                 && http.get(format!("https://{host}/v2/")).send().await.is_err() =>

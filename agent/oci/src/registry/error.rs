@@ -35,6 +35,10 @@ pub enum PullError {
     #[error("image {reference} does not exist at registry {registry} (status {status})")]
     NotFound { reference: String, registry: String, status: u16 },
     #[error(
+        "registry {registry} lacks {blob}, which is a part of image {reference}. Push the image again"
+    )]
+    BlobMissing { reference: String, registry: String, blob: String },
+    #[error(
         "registry {registry} denied access to image {reference} (status {status}{message}): it \
          does not exist, or needs other credentials. {advice}"
     )]
@@ -140,6 +144,11 @@ impl PullError {
             PullError::Status { status, .. } => *status >= 500 || *status == 408,
             _ => false,
         }
+    }
+
+    /// Whether a server has responded with an error status, other than for a rate limit.
+    pub(super) fn is_rejection(&self) -> bool {
+        matches!(self, Self::Denied { .. } | Self::Status { .. })
     }
 
     /// Whether repeating the request would cost the registry's quota or a download.

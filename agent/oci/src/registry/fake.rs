@@ -27,6 +27,23 @@ pub(super) enum Access {
     Bearer {
         login: bool,
     },
+    /// Its challenge names no scope, but only a token with one is valid.
+    Unscoped,
+}
+
+/// How a request for a range is answered.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Ranges {
+    #[default]
+    Correct,
+    Refused(u16),
+    /// Status 206 with the whole blob.
+    FromStart,
+    /// Likewise, but without `Content-Range`.
+    Unlabelled,
+    /// At most 1,000 bytes.
+    Short,
+    WrongBytes,
 }
 
 /// The registry's content and behavior. Paths are relative to `/v2/`.
@@ -36,6 +53,7 @@ pub(super) struct FakeRegistry {
     /// Injected failures for each path, one per request.
     failures: Mutex<BTreeMap<String, Vec<Failure>>>,
     pub requests: Mutex<Vec<String>>,
+    pub ranges: Mutex<Ranges>,
     pub address: SocketAddr,
 }
 
@@ -55,6 +73,8 @@ pub(super) enum Failure {
     IgnoredRange,
     /// Sends half and then nothing more, without closing the connection.
     Stall,
+    /// Never responds.
+    Silent,
 }
 
 /// `user:pass` in base64.
@@ -76,6 +96,7 @@ impl FakeRegistry {
             content,
             failures: Mutex::new(failures),
             requests: Mutex::default(),
+            ranges: Mutex::default(),
             address: listener.local_addr().unwrap(),
         });
         let serving = Arc::clone(&fake);
@@ -84,7 +105,12 @@ impl FakeRegistry {
                 let fake = Arc::clone(&serving);
                 let service = service_fn(move |request| {
                     let reply = fake.respond(&request);
-                    async move { Ok::<_, Infallible>(reply) }
+                    async move {
+                        if reply.status() == StatusCode::PROCESSING {
+                            std::future::pending::<()>().await;
+                        }
+                        Ok::<_, Infallible>(reply)
+                    }
                 });
                 tokio::spawn(
                     hyper::server::conn::http1::Builder::new()
@@ -110,6 +136,9 @@ impl FakeRegistry {
             let query = request.uri().query().unwrap_or_default();
             let has_scope = query.contains("scope=repository%3Alibrary%2Fapp%3Apull");
             assert!(has_scope || query == "service=fake", "{query}");
+            if self.access == Access::Unscoped && !has_scope {
+                return reply(StatusCode::OK, r#"{"token":"useless"}"#);
+            }
             let login = self.access == Access::Bearer { login: true };
             if login && authorization != BASIC {
                 return reply(StatusCode::UNAUTHORIZED, "no such user");
@@ -119,6 +148,10 @@ impl FakeRegistry {
         let (expected, challenge) = match self.access {
             Access::Anonymous => (None, String::new()),
             Access::Basic => (Some(BASIC), "Basic realm=\"x\"".to_owned()),
+            Access::Unscoped => (
+                Some(TOKEN),
+                format!("Bearer realm=\"http://{}/token\",service=\"fake\"", self.address),
+            ),
             Access::Bearer { .. } => {
                 let realm = format!("http://{}/token", self.address);
                 (
@@ -164,11 +197,12 @@ impl FakeRegistry {
                 reply.headers_mut().insert("location", location);
                 reply
             }
+            Some(Failure::Silent) => reply(StatusCode::PROCESSING, ""),
             Some(Failure::Forbidden) => reply(StatusCode::FORBIDDEN, ""),
             Some(failure @ (Failure::Half | Failure::Cut)) => {
                 let from =
                     range.trim_start_matches("bytes=").trim_end_matches('-').parse().unwrap_or(0);
-                let data = &data[from..];
+                let (range, data) = (content_range(from, data.len(), data.len()), &data[from..]);
                 let length = if matches!(failure, Failure::Cut) { 10 } else { data.len() / 2 };
                 let half = Bytes::from(data[..length].to_vec());
                 let rest = async {
@@ -182,6 +216,7 @@ impl FakeRegistry {
                 reply.headers_mut().insert("content-length", data.len().into());
                 if from > 0 {
                     *reply.status_mut() = StatusCode::PARTIAL_CONTENT;
+                    reply.headers_mut().insert("content-range", range);
                 }
                 reply
             }
@@ -192,10 +227,7 @@ impl FakeRegistry {
                 Response::new(BodyExt::boxed(StreamBody::new(frames)))
             }
             None => match range.strip_prefix("bytes=").and_then(|r| r.strip_suffix('-')) {
-                Some(from) => {
-                    let from: usize = from.parse().unwrap();
-                    reply(StatusCode::PARTIAL_CONTENT, data[from..].to_vec())
-                }
+                Some(from) => self.range(data, from.parse().unwrap()),
                 None => {
                     let mut reply = reply(StatusCode::OK, data.clone());
                     let digest = Digest::of(data).to_string().parse().unwrap();
@@ -206,6 +238,24 @@ impl FakeRegistry {
         }
     }
 
+    fn range(&self, data: &[u8], from: usize) -> Response<Body> {
+        let ranges = *self.ranges.lock();
+        let (from, to) = match ranges {
+            Ranges::Refused(status) => return reply(StatusCode::from_u16(status).unwrap(), ""),
+            Ranges::Unlabelled => return reply(StatusCode::PARTIAL_CONTENT, data.to_vec()),
+            Ranges::FromStart => (0, data.len()),
+            Ranges::Short => (from, data.len().min(from + 1000)),
+            Ranges::Correct | Ranges::WrongBytes => (from, data.len()),
+        };
+        let mut body = data[from..to].to_vec();
+        if matches!(ranges, Ranges::WrongBytes) {
+            body.fill(7);
+        }
+        let mut reply = reply(StatusCode::PARTIAL_CONTENT, body);
+        reply.headers_mut().insert("content-range", content_range(from, to, data.len()));
+        reply
+    }
+
     pub fn name(&self, version: &str) -> ImageReference {
         format!("{}/library/app{version}", self.address).parse().unwrap()
     }
@@ -213,6 +263,10 @@ impl FakeRegistry {
     pub fn count(&self, part: &str) -> usize {
         self.requests.lock().iter().filter(|line| line.contains(part)).count()
     }
+}
+
+fn content_range(from: usize, to: usize, size: usize) -> hyper::header::HeaderValue {
+    format!("bytes {from}-{}/{size}", to - 1).parse().unwrap()
 }
 
 fn reply(status: StatusCode, body: impl Into<Bytes>) -> Response<Body> {

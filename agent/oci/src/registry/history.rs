@@ -15,6 +15,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
 /// Docker Hub's limit applies to this period.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(6 * 60 * 60);
 
+/// How long a mirror that has failed is asked only if its registry fails too.
+const MIRROR_PAUSE: Duration = Duration::from_secs(60);
+
 /// Identifies a repository and the credentials for it, so that a new login is tried at once.
 pub(super) type Account = (String, u64);
 
@@ -23,6 +26,8 @@ pub(super) struct History {
     /// By reference.
     images: BTreeMap<String, (Instant, Unfinished)>,
     backoffs: BTreeMap<Account, Backoff>,
+    /// When each mirror has last been unreachable or too slow.
+    mirror_failures: BTreeMap<String, Instant>,
 }
 
 /// An image whose manifest is known, but which is not in the store.
@@ -60,6 +65,14 @@ impl History {
         let (attempted_at, image) = entry.or_insert_with(|| (now, Unfinished::default()));
         *attempted_at = now;
         image
+    }
+
+    pub fn mark_down(&mut self, mirror: &str) {
+        self.mirror_failures.insert(mirror.into(), Instant::now());
+    }
+
+    pub fn is_down(&self, mirror: &str) -> bool {
+        self.mirror_failures.get(mirror).is_some_and(|at| at.elapsed() < MIRROR_PAUSE)
     }
 
     pub fn finish(&mut self, reference: &str) -> Option<AsyncSession> {

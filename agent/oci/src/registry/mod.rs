@@ -10,12 +10,13 @@ mod download_progress;
 mod error;
 mod history;
 mod pull;
+mod sources;
 mod transfer;
 
 pub use connect::{Connection, SharedAccess};
 pub use error::PullError;
 
-use super::credentials::{self, Credentials, Login, RegistryAuth};
+use super::credentials::{self, Login};
 use super::digest::Digest;
 use super::model::RunConfig;
 use super::platform::Platform;
@@ -25,13 +26,11 @@ use connect::Endpoint;
 use history::{History, Purpose};
 use parking_lot::Mutex;
 use pull::Pull;
+use sources::Sources;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
-use transfer::head_digest;
 
-/// A mirror that takes longer to respond is skipped, so that a lookup still has time for the registry.
-const MIRROR_TIMEOUT: Duration = Duration::from_secs(5);
+use transfer::head_digest;
 
 /// Returns an HTTP client builder with the node's resolver and trust store.
 pub type HttpClientFactory = fn(&Connection<'_>) -> reqwest::ClientBuilder;
@@ -100,14 +99,21 @@ impl Registry {
         login: Option<&Login>,
         progress: Progress<'_>,
     ) -> Result<Image, PullError> {
-        for mirror in self.mirrors(reference).await {
-            match self.pull_from(&mirror, store, reference, login, progress).await {
-                Err(PullError::Store(error)) if error.is_out_of_space() => return Err(error.into()),
-                Err(error) => progress(format!("warning: a mirror failed: {error}")),
-                pulled => return pulled,
+        let mut sources = self.sources(reference, Purpose::Pull);
+        loop {
+            let error =
+                match self.pull_from(sources.current(), store, reference, login, progress).await {
+                    Ok(image) => return Ok(image),
+                    Err(error) => error,
+                };
+            if sources.current().is_mirror() {
+                progress(format!(
+                    "warning: the mirror {} failed: {error}",
+                    sources.current().name()
+                ));
             }
+            sources.advance(error)?;
         }
-        self.pull_from(&Endpoint::of_image(reference), store, reference, login, progress).await
     }
 
     async fn pull_from(
@@ -147,12 +153,20 @@ impl Registry {
         reference: &ImageReference,
         login: Option<&Login>,
     ) -> Result<Option<Digest>, PullError> {
-        for mirror in self.mirrors(reference).await {
-            if let found @ Ok(Some(_)) = self.digest_at(&mirror, store, reference, login).await {
-                return found;
-            }
+        let mut sources = self.sources(reference, Purpose::Lookup);
+        loop {
+            let source = sources.current();
+            let error = match self.digest_at(source, store, reference, login).await {
+                Ok(None) if source.is_mirror() => PullError::NotFound {
+                    reference: reference.to_string(),
+                    registry: source.name().into(),
+                    status: 404,
+                },
+                Ok(digest) => return Ok(digest),
+                Err(error) => error,
+            };
+            sources.advance(error)?;
         }
-        self.digest_at(&Endpoint::of_image(reference), store, reference, login).await
     }
 
     async fn digest_at(
@@ -177,12 +191,13 @@ impl Registry {
         reference: &ImageReference,
         login: Option<&Login>,
     ) -> Result<(Digest, Platform, RunConfig), PullError> {
-        for mirror in self.mirrors(reference).await {
-            if let found @ Ok(_) = self.inspect_at(&mirror, store, reference, login).await {
-                return found;
+        let mut sources = self.sources(reference, Purpose::Lookup);
+        loop {
+            match self.inspect_at(sources.current(), store, reference, login).await {
+                Ok(inspected) => return Ok(inspected),
+                Err(error) => sources.advance(error)?,
             }
         }
-        self.inspect_at(&Endpoint::of_image(reference), store, reference, login).await
     }
 
     async fn inspect_at(
@@ -203,23 +218,10 @@ impl Registry {
         pull.end(inspected).await
     }
 
-    /// Returns the mirrors of an image that respond.
-    async fn mirrors(&self, reference: &ImageReference) -> Vec<Endpoint> {
-        let (access, mut responding) = (self.shared.lock().clone(), Vec::new());
-        for mirror in Endpoint::of_image(reference).mirrors(&access) {
-            let anonymous =
-                Credentials { auth: RegistryAuth::Anonymous, source: None, skipped: None };
-            let check =
-                async { mirror.connect((&self.config, &access), anonymous).await?.check().await };
-            match tokio::time::timeout(MIRROR_TIMEOUT, Box::pin(check)).await {
-                Ok(Ok(())) => responding.push(mirror),
-                Ok(Err(error)) => tracing::warn!(%error, "skipping a registry mirror"),
-                Err(_) => {
-                    tracing::warn!(%reference, "skipping a registry mirror that does not respond")
-                }
-            }
-        }
-        responding
+    fn sources(&self, reference: &ImageReference, purpose: Purpose) -> Sources<'_> {
+        let registry = Endpoint::of_image(reference);
+        let mirrors = registry.mirrors(&self.shared.lock());
+        Sources::new(registry, mirrors, purpose, &self.history)
     }
 
     async fn begin(
@@ -242,6 +244,7 @@ impl Registry {
             name: reference.clone(),
             account,
             purpose,
+            patience: endpoint.patience,
             history: self.history.clone(),
         })
     }
@@ -249,5 +252,7 @@ impl Registry {
 
 #[cfg(test)]
 mod fake;
+#[cfg(test)]
+mod fault_tests;
 #[cfg(test)]
 mod tests;

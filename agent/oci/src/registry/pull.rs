@@ -1,6 +1,7 @@
 //! One attempt to resolve a reference and to fetch its layers.
 
 use super::client::Client;
+use super::connect::Patience;
 use super::download_progress::DownloadProgress;
 use super::history::{Account, History, Purpose};
 use super::transfer::{fetch_blob, fetch_config, fetch_document, head_digest};
@@ -32,6 +33,7 @@ pub(super) struct Pull {
     pub name: ImageReference,
     pub account: Account,
     pub purpose: Purpose,
+    pub patience: Patience,
     pub history: Arc<Mutex<History>>,
     pub downloaded: DownloadProgress,
 }

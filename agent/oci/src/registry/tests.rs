@@ -7,7 +7,7 @@ use crate::testing::*;
 use bramble_skip::require_root;
 use serde_json::json;
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The members of a layout as a registry serves them; `tags` maps tags to digests of manifests.
 fn serve(members: &Members, tags: &[(&str, &str)]) -> Members {
@@ -25,7 +25,7 @@ fn serve(members: &Members, tags: &[(&str, &str)]) -> Members {
 }
 
 /// Returns the sample image as `app:latest`, its manifest digest and the path of its lower layer.
-fn sample(compress: fn(&[u8]) -> Vec<u8>) -> (Members, String, String) {
+pub(super) fn sample(compress: fn(&[u8]) -> Vec<u8>) -> (Members, String, String) {
     let image = TestImage::sample();
     let mut members = Members::new();
     let entry = image_blobs(&mut members, &image, compress);
@@ -34,7 +34,7 @@ fn sample(compress: fn(&[u8]) -> Vec<u8>) -> (Members, String, String) {
     (serve(&members, &[("latest", &digest)]), digest, layer)
 }
 
-fn registry(dir: &std::path::Path, login: bool, address: SocketAddr) -> Registry {
+pub(super) fn registry(dir: &std::path::Path, login: bool, address: SocketAddr) -> Registry {
     let docker_config = login.then(|| {
         let path = dir.join("config.json");
         let auths = json!({"auths": {address.to_string(): {"auth": "dXNlcjpwYXNz"}}});
@@ -50,19 +50,19 @@ fn http_client(_: &Connection<'_>) -> reqwest::ClientBuilder {
     reqwest::Client::builder().no_proxy().tls_certs_only([])
 }
 
-struct Fixture {
-    dir: tempfile::TempDir,
-    store: Arc<Store>,
+pub(super) struct Fixture {
+    pub dir: tempfile::TempDir,
+    pub store: Arc<Store>,
 }
 
 impl Fixture {
-    fn new() -> Fixture {
+    pub fn new() -> Fixture {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(&dir.path().join("store")).unwrap();
         Fixture { dir, store }
     }
 
-    async fn pull(
+    pub async fn pull(
         &self,
         fake: &FakeRegistry,
         login: bool,
@@ -158,7 +158,10 @@ async fn missing_images_and_layers_are_reported() {
     incomplete.remove(&layer);
     let fake = FakeRegistry::start(Access::Anonymous, &incomplete, &[]).await;
     let (error, text) = Fixture::new().refused(&fake, false, "").await;
-    assert!(matches!(error, PullError::NotFound { .. }), "{text}");
+    assert!(
+        matches!(&error, PullError::BlobMissing { blob, .. } if layer.ends_with(blob)),
+        "{text}"
+    );
 }
 
 #[tokio::test]
@@ -363,7 +366,7 @@ async fn attempts(
 async fn a_download_continues_while_it_progresses_and_in_the_next_pull() {
     require_root();
     let (members, _, layer) = sample(plain);
-    let failures = [&[Failure::Cut; 20][..], &[Failure::Forbidden]].concat();
+    let failures = [&[Failure::Cut; 20][..], &[Failure::Forbidden; 2]].concat();
     let fake = FakeRegistry::start(Access::Anonymous, &members, &[(&layer, &failures)]).await;
     attempts(&fake, &Fixture::new(), 2).await.unwrap();
     assert_eq!(fake.count(&format!("{layer} bytes=200-")), 2, "{:?}", fake.requests);

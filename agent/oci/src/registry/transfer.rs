@@ -5,6 +5,7 @@
 
 use super::Pull;
 use super::client::read_body;
+use super::connect::Patience;
 use super::error::{PullError, root_cause};
 use super::history::Purpose;
 use crate::digest::Digest;
@@ -13,7 +14,7 @@ use crate::model::{
 };
 use crate::store::{Partial, Staged, StoreError};
 use bytes::Bytes;
-use reqwest::header::{ACCEPT, HeaderMap, HeaderName, HeaderValue, RANGE};
+use reqwest::header::{ACCEPT, CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue, RANGE};
 use reqwest::{Method, Response, StatusCode};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -39,7 +40,8 @@ struct Retries {
 }
 
 impl Retries {
-    fn new(delays_ms: &'static [u64]) -> Self {
+    fn new(pull: &Pull, delays_ms: &'static [u64]) -> Self {
+        let delays_ms = if pull.patience == Patience::Long { delays_ms } else { &[] };
         Self { delays: delays_ms.iter(), retry_after_max: RETRY_AFTER_MAX }
     }
 
@@ -80,7 +82,7 @@ fn announced_digest(response: &Response) -> Option<Digest> {
 pub(super) async fn head_digest(pull: &Pull, version: &str) -> Result<Option<Digest>, PullError> {
     // The caller has a cached image to fall back to, so it does not wait for a rate limit.
     let mut retries =
-        Retries { retry_after_max: Duration::ZERO, ..Retries::new(DOCUMENT_RETRY_DELAYS_MS) };
+        Retries { retry_after_max: Duration::ZERO, ..Retries::new(pull, DOCUMENT_RETRY_DELAYS_MS) };
     loop {
         match request_manifest(pull, Method::HEAD, version).await {
             Ok(response) => return Ok(announced_digest(&response)),
@@ -109,7 +111,7 @@ pub(super) async fn fetch_document(pull: &Pull, version: &str) -> Result<Vec<u8>
         }
         Ok(body)
     };
-    let mut retries = Retries::new(DOCUMENT_RETRY_DELAYS_MS);
+    let mut retries = Retries::new(pull, DOCUMENT_RETRY_DELAYS_MS);
     loop {
         match fetch().await {
             Ok(body) => return Ok(body),
@@ -126,11 +128,14 @@ pub(super) async fn fetch_config(
         let body = read_body(open(pull, descriptor, 0).await?, descriptor.size).await;
         body.map_err(|error| PullError::transport(error, pull.client.subject().clone()))
     };
-    let mut retries = Retries::new(match pull.purpose {
-        // A user waits for the result, and would get a timeout instead of the cause.
-        Purpose::Lookup => DOCUMENT_RETRY_DELAYS_MS,
-        Purpose::Pull => BLOB_RETRY_DELAYS_MS,
-    });
+    let mut retries = Retries::new(
+        pull,
+        match pull.purpose {
+            // A user waits for the result, and would get a timeout instead of the cause.
+            Purpose::Lookup => DOCUMENT_RETRY_DELAYS_MS,
+            Purpose::Pull => BLOB_RETRY_DELAYS_MS,
+        },
+    );
     let body = loop {
         match fetch().await {
             Ok(body) => break body,
@@ -152,10 +157,12 @@ pub(super) async fn fetch_blob(
     descriptor: &Descriptor,
     description: &str,
 ) -> Result<Staged, PullError> {
-    partial = download(pull, partial, descriptor, description).await?;
-    // A power cut or another node may have left wrong bytes.
-    if partial.is_resumed() && partial.digest() != descriptor.digest {
-        partial = download(pull, restart(pull, partial).await?, descriptor, description).await?;
+    let is_pieced;
+    (partial, is_pieced) = download(pull, partial, descriptor, description, true).await?;
+    // A power cut, another node or a faulty range may have left wrong bytes.
+    if is_pieced && partial.digest() != descriptor.digest {
+        let emptied = restart(pull, partial).await?;
+        (partial, _) = download(pull, emptied, descriptor, description, false).await?;
     }
     let (staged, digest) = (partial.finish(), descriptor.digest.clone());
     let Err(error) = staged.check(description, &digest, Some(descriptor.size)) else {
@@ -168,35 +175,69 @@ pub(super) async fn fetch_blob(
     .await
 }
 
+/// Also returns whether the content comes from more than one response. Without `resumes`, each attempt starts over.
 async fn download(
     pull: &Pull,
     mut partial: Partial,
     descriptor: &Descriptor,
     description: &str,
-) -> Result<Partial, PullError> {
-    let (mut retries, mut furthest) = (Retries::new(BLOB_RETRY_DELAYS_MS), partial.size());
+    mut resumes: bool,
+) -> Result<(Partial, bool), PullError> {
+    let (mut retries, mut furthest) = (Retries::new(pull, BLOB_RETRY_DELAYS_MS), partial.size());
+    let mut is_pieced = true;
     while partial.size() < descriptor.size {
-        let response = match open(pull, descriptor, partial.size()).await {
+        let offset = if resumes { partial.size() } else { 0 };
+        let response = match open(pull, descriptor, offset).await {
             Ok(response) => response,
             Err(error) => {
-                retries.wait_or_fail(error).await?;
+                match retries.wait_or_fail(error).await {
+                    // Ranges are optional, and registries refuse them with all kinds of statuses.
+                    Err(error) if offset > 0 && error.is_rejection() => {
+                        (resumes, retries) = (false, Retries::new(pull, BLOB_RETRY_DELAYS_MS));
+                    }
+                    waited => waited?,
+                }
                 continue;
             }
         };
-        // A registry may ignore the range and send the whole blob.
-        if partial.size() > 0 && response.status() != StatusCode::PARTIAL_CONTENT {
-            partial = restart(pull, partial).await?;
+        match first_byte(&response) {
+            Some(0) if partial.size() > 0 => partial = restart(pull, partial).await?,
+            Some(first) if first == offset => {}
+            _ if offset > 0 => {
+                resumes = false;
+                continue;
+            }
+            _ => {}
         }
+        let (before, is_range) = (partial.size(), response.status() == StatusCode::PARTIAL_CONTENT);
+        is_pieced = before > 0;
         let result;
         (partial, result) = copy(pull, partial, response, descriptor, description).await?;
-        let Err(error) = result else { break };
-        // Only attempts without progress count.
-        if partial.size() > furthest {
-            (retries, furthest) = (Retries::new(BLOB_RETRY_DELAYS_MS), partial.size());
+        match result {
+            // A server may send less than the requested range.
+            Ok(()) if is_range && resumes && partial.size() > before => {}
+            Ok(()) => break,
+            Err(PullError::Store(StoreError::SizeMismatch { .. })) if is_pieced => break,
+            Err(error) => {
+                // Only attempts without progress count.
+                if partial.size() > furthest {
+                    (retries, furthest) =
+                        (Retries::new(pull, BLOB_RETRY_DELAYS_MS), partial.size());
+                }
+                retries.wait_or_fail(error).await?;
+            }
         }
-        retries.wait_or_fail(error).await?;
     }
-    Ok(partial)
+    Ok((partial, is_pieced))
+}
+
+/// Returns the offset in the blob at which a response begins, if it is known (RFC 9110, section 15.3.7).
+fn first_byte(response: &Response) -> Option<u64> {
+    if response.status() != StatusCode::PARTIAL_CONTENT {
+        return Some(0);
+    }
+    let range = response.headers().get(CONTENT_RANGE)?.to_str().ok()?;
+    range.strip_prefix("bytes ")?.split_once('-')?.0.parse().ok()
 }
 
 async fn restart(pull: &Pull, partial: Partial) -> Result<Partial, PullError> {
@@ -208,7 +249,22 @@ async fn open(pull: &Pull, blob: &Descriptor, offset: u64) -> Result<Response, P
         0 => HeaderMap::new(),
         offset => header(RANGE, format!("bytes={offset}-")),
     };
-    pull.client.send(Method::GET, &format!("blobs/{}", blob.digest), range).await
+    let mut result =
+        pull.client.send(Method::GET, &format!("blobs/{}", blob.digest), range.clone()).await;
+    if matches!(result, Err(PullError::NotFound { .. })) {
+        for url in &blob.urls {
+            result = pull.client.send_foreign(url, &range).await;
+            if result.is_ok() {
+                break;
+            }
+        }
+    }
+    result.map_err(|error| match error {
+        PullError::NotFound { reference, registry, .. } => {
+            PullError::BlobMissing { reference, registry, blob: blob.digest.to_string() }
+        }
+        error => error,
+    })
 }
 
 /// Copies the response body to `writer`. The outer error is fatal. After an inner error, the writer

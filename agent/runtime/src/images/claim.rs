@@ -14,8 +14,10 @@ use tokio::time::sleep;
 /// The delay between two attempts to acquire a claim. It grows within this range.
 const POLL_DELAY: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
+/// When an outage ends, the pulls of all nodes continue until they notice their progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// A claim is renewed only after this much progress, so that another node replaces a stalled one.
-const RENEW_AFTER_BYTES: u64 = 512 * 1024;
+const RENEW_AFTER_BYTES: u64 = 64 * 1024;
 /// A node waits for at most this many others. If they all fail, the registry is the likely cause,
 /// and its error should not take longer in a larger cluster.
 const PULLERS_AWAITED_MAX: usize = 2;
@@ -68,20 +70,27 @@ impl<'a> Claim<'a> {
         Turn::Pull
     }
 
-    /// Renews the claim for as long as `store` receives data. Never returns.
-    pub async fn renew(&self, store: &Store) -> std::convert::Infallible {
-        let mut renewed_at_bytes = store.written_bytes();
+    /// Renews the claim for as long as `store` receives data. Returns if that shows that another node has taken
+    /// over or finished, which happens while the registry is unreachable. `tried` are the holders that are of no use.
+    pub async fn renew_until_lost(&mut self, store: &Store, tried: &BTreeSet<NodeId>) {
         loop {
+            let renewed_at_bytes = store.written_bytes();
             sleep(RENEW_INTERVAL).await;
-            if store.written_bytes() >= renewed_at_bytes + RENEW_AFTER_BYTES {
-                renewed_at_bytes = store.written_bytes();
-                self.send(false).await;
+            while store.written_bytes() < renewed_at_bytes + RENEW_AFTER_BYTES {
+                sleep(PROGRESS_INTERVAL).await;
+            }
+            if let Some(Holders { nodes, puller }) = self.send(false).await
+                && (puller.is_some() || nodes.iter().any(|holder| !tried.contains(&holder.node_id)))
+            {
+                // The registry works, so earlier waits say nothing about it.
+                self.awaited.clear();
+                return;
             }
         }
     }
 
     /// Lets the other nodes continue. A claim that is only dropped expires.
-    pub async fn release(self) {
+    pub async fn release(&self) {
         self.send(true).await;
     }
 

@@ -3,10 +3,12 @@
 use super::claim::{Claim, Turn};
 use super::peer_fetcher::FetchAttempts;
 use super::{ImageError, Images, Progress, matches_digests};
-use bramble_oci::{ImageReference, Login, PullError};
+use bramble_oci::{ImageReference, Login};
 
 /// How often a node may turn to new holders of an image before it pulls the image itself.
 const PEER_ROUNDS_MAX: usize = 4;
+/// How often a node may leave its pull to another node. After that, it completes its own.
+const HANDOVERS_MAX: usize = 8;
 
 impl Images {
     /// Fetches an image from other nodes, or else from the registry. With `force_pull`, only the
@@ -39,22 +41,46 @@ impl Images {
         }
         let mut attempts = FetchAttempts::default();
         let mut claim = Claim::new(&self.exchange, reference);
-        if let (Some(peers), Ok(Some(digests))) = (self.peers.get(), &digests) {
-            for _ in 0..PEER_ROUNDS_MAX {
-                if peers.fetch(&self.store, reference, digests, &mut attempts, progress).await? {
-                    return Ok(());
-                }
-                if claim.wait_for_turn(&attempts.nodes, progress).await == Turn::Pull {
-                    break;
+        let mut handovers = 0..HANDOVERS_MAX;
+        let pulled = loop {
+            let digests = match digests {
+                Ok(ref digests) => digests,
+                Err(error) => break Err(error),
+            };
+            let sharing = self.peers.get().zip(digests.as_ref());
+            if let Some((peers, digests)) = sharing {
+                for _ in 0..PEER_ROUNDS_MAX {
+                    if peers.fetch(&self.store, reference, digests, &mut attempts, progress).await?
+                    {
+                        return Ok(());
+                    }
+                    if claim.wait_for_turn(&attempts.nodes, progress).await == Turn::Pull {
+                        break;
+                    }
                 }
             }
-        }
-        if let Some((peers, digest)) = self.peers.get().zip(reference.digest()) {
-            peers.fetch_manifests(&self.store, digest, &attempts).await;
-        }
-        let pulled = match digests {
-            Ok(_) => self.pull(claim, reference, login, progress).await,
-            Err(error) => Err(error),
+            if let Some((peers, digest)) = self.peers.get().zip(reference.digest()) {
+                peers.fetch_manifests(&self.store, digest, &attempts).await;
+            }
+            let hands_over = sharing.is_some() && handovers.next().is_some();
+            let lost = async {
+                loop {
+                    claim.renew_until_lost(&self.store, &attempts.nodes).await;
+                    if hands_over {
+                        break;
+                    }
+                }
+            };
+            let pulled = tokio::select! {
+                pulled = self.registry.pull(&self.store, reference, login, progress) => Some(pulled),
+                () = lost => None,
+            };
+            // The leader must know of this node's copy before the next node gets the claim.
+            self.publish_held().await;
+            claim.release().await;
+            if let Some(pulled) = pulled {
+                break pulled.map(drop);
+            }
         };
         let Err(error) = pulled else { return Ok(()) };
         let error = ImageError::from(error);
@@ -80,22 +106,5 @@ impl Images {
             }
             None => Err(error),
         }
-    }
-
-    async fn pull(
-        &self,
-        claim: Claim<'_>,
-        reference: &ImageReference,
-        login: Option<&Login>,
-        progress: Progress<'_>,
-    ) -> Result<(), PullError> {
-        let pulled = tokio::select! {
-            pulled = self.registry.pull(&self.store, reference, login, progress) => pulled,
-            never = claim.renew(&self.store) => match never {},
-        };
-        // The leader must know of this node's copy before the next node gets the claim.
-        self.publish_held().await;
-        claim.release().await;
-        pulled.map(drop)
     }
 }

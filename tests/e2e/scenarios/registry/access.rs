@@ -207,8 +207,7 @@ fn https_trusts_the_cas_of_ssl_cert_file_and_no_other() {
     assert!(error.contains("certificate") && error.contains("SSL_CERT_FILE"), "{error}");
     let error = fails(&node, "elsewhere", &registries[2].image("speaker:1"));
     assert!(error.contains("refused") && error.contains("not valid for name"), "{error}");
-    let error = fails(&node, "local", &registries[3].image("speaker:1"));
-    assert!(error.contains("HTTPS server"), "{error}");
+    runs(&node, "local", &registries[3].image("speaker:1"), "private");
 }
 
 #[e2e(full)]
