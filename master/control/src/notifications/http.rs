@@ -26,7 +26,8 @@ impl From<reqwest::Error> for DeliveryError {
 }
 
 impl DeliveryError {
-    pub(super) fn is_retryable(&self) -> bool {
+    /// Returns whether the receiver is unavailable. Otherwise it has refused the request, perhaps for its content.
+    pub(super) fn is_outage(&self) -> bool {
         match self {
             Self::Connection(_) => true,
             Self::Status(status) => {
@@ -41,11 +42,13 @@ pub(super) fn get(url: &str) -> Result<RequestBuilder, DeliveryError> {
     Ok(client(Policy::limited(REDIRECTS_MAX))?.get(url))
 }
 
-/// After a 301 or a 302, the request would arrive as an empty GET, for example at a login page.
+/// After any redirect but a 307 or a 308, the request would arrive as an empty GET, for example at a login page.
 pub(super) fn post(url: &str) -> Result<RequestBuilder, DeliveryError> {
     let policy = Policy::custom(|attempt| match attempt.status() {
-        StatusCode::MOVED_PERMANENTLY | StatusCode::FOUND => attempt.stop(),
-        _ => Policy::limited(REDIRECTS_MAX).redirect(attempt),
+        StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => {
+            Policy::limited(REDIRECTS_MAX).redirect(attempt)
+        }
+        _ => attempt.stop(),
     });
     Ok(client(policy)?.post(url))
 }
@@ -60,8 +63,8 @@ pub(super) async fn send(request: RequestBuilder) -> Result<(), DeliveryError> {
 }
 
 #[test]
-fn a_rejected_request_is_not_repeated() {
-    let retried =
-        |status| DeliveryError::Status(StatusCode::from_u16(status).unwrap()).is_retryable();
-    assert_eq!([301, 400, 404, 429, 503].map(retried), [false, false, false, true, true]);
+fn a_refusal_is_not_an_outage() {
+    let is_outage =
+        |status| DeliveryError::Status(StatusCode::from_u16(status).unwrap()).is_outage();
+    assert_eq!([301, 400, 404, 429, 503].map(is_outage), [false, false, false, true, true]);
 }

@@ -80,7 +80,14 @@ impl Notifier {
                 let _sent_by_the_leader = journal.take_incidents();
             }
             match webhook.as_ref().zip(changes) {
-                Some((webhook, changes)) => outbox.deliver(self, webhook, changes).await,
+                Some((webhook, changes)) => {
+                    if let Some(batch) = outbox.next_batch(webhook.format, changes, Instant::now())
+                    {
+                        let (count, result) =
+                            self.post(webhook, &batch.alerts, batch.have_ended()).await;
+                        outbox.conclude(&batch, count, &result, Instant::now());
+                    }
+                }
                 None => (self.leader_state)().alerts.set(AlertKind::WebhookFailed, Vec::new()),
             }
             sleep(POLL_INTERVAL).await;
@@ -154,7 +161,7 @@ impl Notifier {
                 Err(error) => (0, Err(error)),
             };
         if let Err(error) = &result {
-            tracing::warn!(%error, retry = error.is_retryable(), "failed to deliver alerts to the webhook");
+            tracing::warn!(%error, "failed to deliver alerts to the webhook");
         }
         self.set_alert(
             AlertKind::WebhookFailed,

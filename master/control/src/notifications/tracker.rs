@@ -1,10 +1,13 @@
 //! Decides when an alert has begun and ended, and records both in the journal.
 
+use super::POLL_INTERVAL;
 use crate::journal::Journal;
 use bramble_core::alerts::{Alert, AlertKind, AlertSubject, WebhookDelay};
 use bramble_core::model::AppId;
 use bramble_core::remedy::{Operation, Remedy};
-use bramble_protocol::journal::{Activity, AlertKey, Record, StartCause};
+use bramble_protocol::journal::{
+    Activity, AlertKey, JournalEntry, JournalFilter, Record, StartCause,
+};
 use bramble_protocol::native::AlertView;
 use bramble_storage::Timer;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +20,9 @@ const ALERT_DELAY: Timer = Timer::new("webhook-delay", Duration::from_secs(20));
 const LONG_ALERT_DELAY: Duration = Duration::from_secs(5 * 60);
 /// A new leader takes up to this long to find the problems that its predecessor has reported.
 const REDISCOVERY: Duration = Duration::from_secs(90);
+/// The number of journal entries that a new leader searches for undelivered recoveries.
+const ALERT_HISTORY_MAX: usize = 1000;
+
 pub(super) const UNCLEAN_START: &str = "unclean-start";
 const ABSENCES: [AlertKind; 2] = [AlertKind::NodeDisconnected, AlertKind::NodeUnreachable];
 
@@ -26,12 +32,17 @@ pub struct AlertTracker {
     active_since: BTreeMap<AlertKey, Instant>,
     /// When each alert that the journal has as open will end, unless it is active again by then.
     ends_at: BTreeMap<AlertKey, Instant>,
+    has_begun: bool,
 }
 
 #[derive(Default)]
 pub struct AlertChanges {
-    /// All alerts that have been active for their delay.
+    /// The active alerts that have been raised.
     pub firing: Vec<Alert>,
+    /// The other alerts that have not ended, such as those of a disconnected node.
+    pub lingering: Vec<AlertView>,
+    /// Whether the last request to the webhook, which may have been a test, has failed.
+    pub is_webhook_failing: bool,
     pub ended: Vec<AlertView>,
     /// Failovers, and outages that are already over and that no master may have been there to report.
     pub incidents: Vec<AlertView>,
@@ -45,7 +56,7 @@ pub fn delay(kind: AlertKind) -> Duration {
     }
 }
 
-pub(super) fn key_of(alert: &Alert) -> AlertKey {
+fn key_of(alert: &Alert) -> AlertKey {
     AlertKey { kind: alert.kind.name().into(), subject: alert.subject.name().into() }
 }
 
@@ -66,7 +77,11 @@ impl AlertTracker {
         let absences = active.iter().filter(|alert| ABSENCES.contains(&alert.kind));
         let absent = BTreeSet::from_iter(absences.map(|alert| key_of(alert).subject));
         let mut open = journal.open_alerts();
-        let mut changes = AlertChanges::default();
+        let is_webhook_failing = active.iter().any(|alert| alert.kind == AlertKind::WebhookFailed);
+        let mut changes = AlertChanges { is_webhook_failing, ..AlertChanges::default() };
+        if !std::mem::replace(&mut self.has_begun, true) {
+            changes.ended = missed_recoveries(journal, &open);
+        }
         if !hides_others {
             changes.incidents.extend(journal.take_incidents().into_iter().filter_map(notice));
         }
@@ -74,34 +89,72 @@ impl AlertTracker {
             let key = key_of(&alert);
             let since = previous.get(&key).copied().unwrap_or(now);
             self.active_since.insert(key.clone(), since);
-            if now - since >= delay(alert.kind) {
+            if open.contains_key(&key) || now - since >= delay(alert.kind) {
                 open.entry(key).or_insert_with(|| raise(journal, &alert, &scope_of));
                 changes.firing.push(alert);
             }
         }
-        open.retain(|key, _| !hides_others && !self.active_since.contains_key(key));
-        // Only a new reading shows that a node's problem is over.
-        open.retain(|key, record| {
-            record.node.as_ref().is_none_or(|node| !absent.contains(node))
-                || ABSENCES.iter().any(|kind| kind.name() == key.kind)
-        });
+        open.retain(|key, _| !self.active_since.contains_key(key));
         for (key, record) in open {
+            let Some(view) = view_of(&record) else { continue };
+            // Only a new reading shows that a node's problem is over.
+            let is_unobserved = record.node.as_ref().is_some_and(|node| absent.contains(node))
+                && ABSENCES.iter().all(|kind| kind.name() != key.kind);
             // A crashing app looks healthy for a moment after each start.
             let wait =
                 if previous.contains_key(&key) { ALERT_DELAY.duration() } else { REDISCOVERY };
             let end = ends_at.get(&key).copied().unwrap_or(now + wait);
-            if now < end {
+            if hides_others || is_unobserved {
+                changes.lingering.push(view);
+            } else if now < end {
                 self.ends_at.insert(key, end);
-            } else if let Activity::AlertRaised { what, .. } = record.activity {
-                journal.record(Record {
-                    activity: Activity::AlertEnded { key: key.clone() },
-                    ..record
-                });
-                changes.ended.push(AlertView::new(&key.kind, key.subject, what, Remedy::default()));
+                changes.lingering.push(view);
+            } else {
+                journal.record(Record { activity: Activity::AlertEnded { key }, ..record });
+                changes.ended.push(view);
             }
         }
         changes
     }
+}
+
+fn view_of(record: &Record) -> Option<AlertView> {
+    let Activity::AlertRaised { key, what } = &record.activity else { return None };
+    Some(AlertView::new(&key.kind, key.subject.clone(), what.clone(), Remedy::default()))
+}
+
+/// Returns the alerts that have ended while the previous leader could not reach the webhook.
+fn missed_recoveries(journal: &Journal, open: &BTreeMap<AlertKey, Record>) -> Vec<AlertView> {
+    let is_outage = |key: &AlertKey| key.kind == AlertKind::WebhookFailed.name();
+    if !open.keys().any(is_outage) {
+        return Vec::new();
+    }
+    let newest_first = journal.query(&JournalFilter::default(), None, ALERT_HISTORY_MAX);
+    let raised = newest_first.iter().find(|entry| matches!(&entry.record.activity, Activity::AlertRaised { key, .. } if is_outage(key)));
+    let lead_ms = u64::try_from((delay(AlertKind::WebhookFailed) + POLL_INTERVAL * 3).as_millis())
+        .unwrap_or_default();
+    let began_ms = raised.map_or(0, |entry| entry.date.0.saturating_sub(lead_ms));
+    let (mut views, mut missed) = (BTreeMap::new(), BTreeMap::new());
+    for JournalEntry { date, record, .. } in newest_first.iter().rev() {
+        match &record.activity {
+            Activity::AlertRaised { key, .. } => {
+                views.extend(view_of(record).map(|view| (key, view)))
+            }
+            Activity::AlertEnded { key } if date.0 >= began_ms && !open.contains_key(key) => {
+                let unknown = || {
+                    AlertView::new(
+                        &key.kind,
+                        key.subject.clone(),
+                        key.kind.clone(),
+                        Remedy::default(),
+                    )
+                };
+                missed.insert(key, views.remove(key).unwrap_or_else(unknown));
+            }
+            _ => {}
+        }
+    }
+    missed.into_values().collect()
 }
 
 fn notice(record: Record) -> Option<AlertView> {
@@ -180,6 +233,29 @@ fn an_alert_begins_after_its_delay_and_ends_once_also_under_a_new_leader() {
 }
 
 #[test]
+fn a_new_leader_continues_open_alerts_and_undelivered_recoveries() {
+    use AlertKind::{DiskFull, HeartbeatFailed, JobFailed, WebhookFailed};
+    let (_directory, journal) = empty_journal();
+    let start = Instant::now();
+    let update = |tracker: &mut AlertTracker, seconds, kinds: &[AlertKind]| {
+        let active = kinds
+            .iter()
+            .map(|kind| AlertSubject::Cluster.alert(*kind, kind.name(), Remedy::default()));
+        tracker.update(&journal, active.collect(), |_| None, start + Duration::from_secs(seconds))
+    };
+    let mut old = AlertTracker::default();
+    let all = [HeartbeatFailed, DiskFull, WebhookFailed, JobFailed];
+    for (seconds, count) in [(0, 4), (300, 4), (301, 3), (330, 3)] {
+        update(&mut old, seconds, &all[..count]);
+    }
+    let changes = update(&mut AlertTracker::default(), 340, &[HeartbeatFailed]);
+    let kinds = |views: &[AlertView]| Vec::from_iter(views.iter().map(|view| view.what.clone()));
+    assert_eq!(changes.firing.len(), 1, "it does not wait for its delay again");
+    assert_eq!(kinds(&changes.lingering), [DiskFull.name(), WebhookFailed.name()]);
+    assert_eq!(kinds(&changes.ended), [JobFailed.name()]);
+}
+
+#[test]
 fn a_failover_is_reported_once() {
     let (_directory, journal) = empty_journal();
     let mut tracker = AlertTracker::default();
@@ -193,7 +269,6 @@ fn a_failover_is_reported_once() {
 
 #[test]
 fn the_alert_of_a_volume_is_among_the_events_of_its_group() {
-    use bramble_protocol::journal::JournalFilter;
     let (_directory, journal) = empty_journal();
     let kind = AlertKind::VolumeDegraded;
     let alerts = ["shop_db", "wiki_db"]
