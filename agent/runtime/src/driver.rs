@@ -275,6 +275,10 @@ impl Driver for ContainerDriver {
         result.ok().and_then(Result::ok).unwrap_or_default()
     }
 
+    fn held_devices(&self, task_id: &TaskId) -> Option<Vec<bramble_core::model::HeldDevice>> {
+        self.claims.held_by(task_id)
+    }
+
     fn executor_updates(&self, task_id: &TaskId) -> Vec<ExecutorUpdate> {
         let read = |work_dir: PathBuf| disk_bound::call(|| Journal::of(&work_dir).read());
         self.sandboxes.work_dir(task_id).map(read).unwrap_or_default()
@@ -430,17 +434,17 @@ impl ContainerDriver {
 
     /// Claims a task's devices and resolves them to their current device nodes.
     fn devices(&self, assignment: &Assignment) -> Result<Vec<LaunchDevice>, TerminalStatus> {
-        let requested = &assignment.spec.devices;
-        let claimed = self.claims.claim(&assignment.task_id, requested);
-        claimed.map_err(|error| TerminalStatus::failed(error.to_string()))?;
         let hardware = self.hardware.borrow().clone();
-        let devices = requested.iter().map(|device| match hardware.device(&device.held.key) {
-            Some(local) => {
-                Ok(LaunchDevice { nodes: local.nodes.clone(), path: device.path.clone() })
-            }
-            None => Err(TerminalStatus::failed(format!("device {}: {UNPLUGGED}", device.id))),
-        });
-        devices.collect()
+        let (mut requested, mut devices) = (assignment.spec.devices.clone(), Vec::new());
+        for device in &mut requested {
+            let unplugged = || TerminalStatus::failed(format!("device {}: {UNPLUGGED}", device.id));
+            let local = hardware.device(&device.held.key).ok_or_else(unplugged)?;
+            device.held.key.clone_from(&local.offered.key);
+            devices.push(LaunchDevice { nodes: local.nodes.clone(), path: device.path.clone() });
+        }
+        let claimed = self.claims.claim(&assignment.task_id, &requested);
+        claimed.map_err(|error| TerminalStatus::failed(error.to_string()))?;
+        Ok(devices)
     }
 
     /// Creates one container, not yet connected to the bridge; leaves nothing behind if that fails.

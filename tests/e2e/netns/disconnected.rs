@@ -79,3 +79,27 @@ fn an_agent_restarts_its_tasks_after_a_power_cut_without_a_master() {
     assert_eq!(ids(&cluster.lab.node(0).running("lonely", 2)), ids(&before));
     assert_eq!(cluster.sleepers("77141"), restarted);
 }
+
+#[e2e(slots = 2, seconds = 25)]
+fn a_task_gets_its_device_back_without_a_master() {
+    use crate::scenarios::devices::{plug_as, unplug};
+    let sysfs = tempfile::tempdir().unwrap();
+    plug_as(sysfs.path(), "4");
+    let mut hosts = crate::netns::cluster::hosts(1, 1);
+    let agent = hosts.pop().unwrap().env("BRAMBLE_SYSFS", &sysfs.path().display().to_string());
+    hosts.push(agent);
+    let mut cluster = Cluster::form_with_hosts(hosts, 1);
+    let app = serde_json::json!({"id": "gps", "cpus": 0.1, "mem": 16, "cmd": ": > /dev/gps && exec sleep 77142",
+        "labels": {"BRAMBLE_DEVICES": "usb:10c4:ea60@1-1.4=/dev/gps"}});
+    cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
+    cluster.lab.node(0).running("gps", 1);
+    cluster.lab.power_off(0);
+    unplug(sysfs.path());
+    cluster.wait_for_sleepers("77142", 0);
+    plug_as(sysfs.path(), "5");
+    cluster.wait_for_sleepers("77142", 1);
+    cluster.lab.power_on(0);
+    cluster.wait_healthy();
+    cluster.lab.node(0).running("gps", 1);
+    cluster.wait_for_sleepers("77142", 1);
+}

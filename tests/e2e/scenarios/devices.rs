@@ -19,6 +19,11 @@ fn write_files(root: &Path, files: &[(&str, &str)]) {
 /// Plug a USB serial adapter into a host. It is prepared in another directory, so that no agent
 /// sees it half-written.
 fn plug(sysfs: &Path) {
+    plug_as(sysfs, "4");
+}
+
+/// The kernel gives a device a new `number` each time.
+pub(crate) fn plug_as(sysfs: &Path, number: &str) {
     let stick = sysfs.join("stick");
     write_files(
         &stick,
@@ -26,7 +31,7 @@ fn plug(sysfs: &Path) {
             ("idVendor", "10c4"),
             ("idProduct", "ea60"),
             ("serial", "AB01"),
-            ("devnum", "4"),
+            ("devnum", number),
             ("if0/tty/ttyUSB0/dev", KMSG),
             ("if0/tty/ttyUSB0/uevent", "MAJOR=1\nMINOR=11\nDEVNAME=ttyUSB0"),
         ],
@@ -35,7 +40,7 @@ fn plug(sysfs: &Path) {
     fs::rename(stick, sysfs.join("bus/usb/devices/1-1.4")).expect("plugged in");
 }
 
-fn unplug(sysfs: &Path) {
+pub(crate) fn unplug(sysfs: &Path) {
     fs::rename(sysfs.join("bus/usb/devices/1-1.4"), sysfs.join("pulled")).expect("pulled");
 }
 

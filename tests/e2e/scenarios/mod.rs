@@ -19,7 +19,7 @@ mod compose_layer;
 mod compose_safety;
 mod container_check;
 mod containers;
-mod devices;
+pub(crate) mod devices;
 mod disconnected;
 mod dns;
 mod docker;

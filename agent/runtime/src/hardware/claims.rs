@@ -42,6 +42,10 @@ impl Claims {
         Ok(())
     }
 
+    pub fn held_by(&self, task_id: &TaskId) -> Option<Vec<HeldDevice>> {
+        self.0.lock().get(task_id).cloned()
+    }
+
     /// Releases the devices of a task.
     pub fn release(&self, task_id: &TaskId) {
         self.0.lock().remove(task_id);

@@ -69,7 +69,10 @@ impl Hardware {
     }
 
     pub fn device(&self, key: &str) -> Option<&Device> {
-        self.devices.iter().find(|device| device.offered.key == key)
+        let find =
+            |matches: &dyn Fn(&Device) -> bool| self.devices.iter().find(|device| matches(device));
+        // Without a leader, nothing replaces the key in a task's assignment.
+        find(&|device| device.offered.key == key).or_else(|| find(&|device| device.succeeds(key)))
     }
 
     /// Returns attributes for placement constraints. Includes only values that rarely change,

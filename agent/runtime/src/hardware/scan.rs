@@ -36,6 +36,19 @@ pub struct DeviceNode {
     pub minor: u32,
 }
 
+impl Device {
+    /// Returns whether this is the device that had `key` before it was plugged in again. Only its serial number or its
+    /// port can tell it from another of its model.
+    pub fn succeeds(&self, key: &str) -> bool {
+        let Some((id, port)) = key.rsplit_once('#').and_then(|(place, _)| place.rsplit_once('@'))
+        else {
+            return false;
+        };
+        let has_serial = id.splitn(4, ':').count() == 4;
+        self.offered.ids.contains(&if has_serial { id.into() } else { format!("{id}@{port}") })
+    }
+}
+
 /// Returns all devices, sorted by key.
 pub(super) fn devices(sysfs: &Sysfs) -> Vec<Device> {
     let mut usb_paths = Vec::new();
@@ -104,6 +117,7 @@ fn usb(path: &Path) -> Option<Device> {
     // that had it open has lost its handle.
     let devnum: u32 = number(&path.join("devnum")).unwrap_or(0);
     let key = format!("{}@{}#{devnum}", ids.get(1).unwrap_or(&product_id), name(path));
+    ids.push(format!("{product_id}@{}", name(path)));
     let offered_device = OfferedDevice { key, ids, shared: false, in_use: false };
     (!nodes.is_empty()).then_some(Device { offered: offered_device, nodes })
 }

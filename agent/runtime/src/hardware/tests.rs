@@ -65,7 +65,18 @@ fn a_usb_device_is_detected_with_its_device_nodes() {
     );
     let Device { offered, nodes } = &devices[0];
     assert_eq!(offered.key, "usb:10c4:ea60:AB01@1-1.4#4");
-    assert_eq!(offered.ids, ["usb:10c4:ea60", "usb:10c4:ea60:AB01", "serial:AB01"]);
+    assert_eq!(
+        offered.ids,
+        ["usb:10c4:ea60", "usb:10c4:ea60:AB01", "serial:AB01", "usb:10c4:ea60@1-1.4"]
+    );
+    for (key, succeeds) in [
+        ("usb:10c4:ea60:AB01@1-2#9", true),
+        ("usb:10c4:ea60:ZZ@1-1.4#4", false),
+        ("usb:10c4:ea60@1-1.4#9", true),
+        ("usb:10c4:ea60@1-2#4", false),
+    ] {
+        assert_eq!(devices[0].succeeds(key), succeeds, "{key}");
+    }
     assert!(!offered.shared && !offered.in_use);
     let device_nodes: Vec<(&str, u32, u32)> =
         nodes.iter().map(|n| (n.name.as_str(), n.major, n.minor)).collect();

@@ -125,6 +125,11 @@ pub trait Driver: CommandRunner {
         Vec::new()
     }
 
+    /// Returns the devices that a task has opened. One that was plugged in again has another key than in the assignment.
+    fn held_devices(&self, _task_id: &TaskId) -> Option<Vec<bramble_core::model::HeldDevice>> {
+        None
+    }
+
     /// Sets the writable layers that later collections spare.
     fn retain_layers(&self, _ids: BTreeSet<TaskId>) {}
 

@@ -23,7 +23,10 @@ impl<P: Driver> Reconciler<P> {
         let requests: Vec<(TaskId, StopRequest)> = active
             .filter_map(|(id, _)| {
                 let spec = &self.task_table.assignments.get(&id)?.spec;
-                let missing = spec.devices.iter().find(|d| !present.contains(&d.held.key))?;
+                let assigned = || spec.devices.iter().map(|device| device.held.clone()).collect();
+                let held = self.driver.held_devices(&id).unwrap_or_else(assigned);
+                let missing =
+                    spec.devices.get(held.iter().position(|it| !present.contains(&it.key))?)?;
                 let reason = Some(StopReason::Other(format!("device {}: {UNPLUGGED}", missing.id)));
                 Some((id, StopRequest { grace_ms: spec.kill_grace_ms, reason }))
             })

@@ -99,7 +99,7 @@ fn device_request(text: &str) -> Result<DeviceRequest, String> {
     if !DEVICE_KINDS.contains(&kind) || !is_token(name) || id.len() > ID_BYTES_MAX {
         return Err(format!(
             "'{id}' is not a valid device id. Use usb:VENDOR:PRODUCT (usb:10c4:ea60), \
-             usb:VENDOR:PRODUCT:SERIAL, serial:SERIAL, serial:ttyAMA0, i2c:1 or gpio:0"
+             usb:VENDOR:PRODUCT:SERIAL, usb:VENDOR:PRODUCT@PORT, serial:SERIAL, serial:ttyAMA0, i2c:1 or gpio:0"
         ));
     }
     if kind == "usb" && !is_usb(name) {
@@ -118,8 +118,13 @@ fn device_request(text: &str) -> Result<DeviceRequest, String> {
     Ok(DeviceRequest { id: device_id(id), path: path.map(str::to_string) })
 }
 
-/// Returns whether the name is a USB id such as `10c4:ea60`, with or without a serial number.
+/// Returns whether the name is a USB id such as `10c4:ea60`, alone or with a serial number or a port.
 fn is_usb(name: &str) -> bool {
+    let is_port = |port: &str| {
+        !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit() || b"-.".contains(&b))
+    };
+    let name =
+        name.split_once('@').filter(|(_, port)| is_port(port)).map_or(name, |(product, _)| product);
     let mut parts = name.splitn(3, ':');
     let hex = |part: Option<&str>| {
         part.is_some_and(|p| p.len() == 4 && p.bytes().all(|b| b.is_ascii_hexdigit()))
@@ -157,6 +162,7 @@ mod tests {
                 vec![request("usb:10c4:ea60:AbC", Some("/dev/zigbee")), request("i2c:1", None)],
             ),
             ("serial:ttyAMA0", vec![request("serial:ttyAMA0", None)]),
+            ("usb:1A86:7523@1-1.4", vec![request("usb:1a86:7523@1-1.4", None)]),
             ("gpio:0,gpio:0", vec![request("gpio:0", None); 2]),
         ];
         for (text, expected) in rows {
