@@ -263,8 +263,8 @@ pub fn set_nonblocking(fd: &OwnedFd) -> Result<(), ExecutorError> {
 }
 
 fn identity(spec: &ExecutorSpec, root: &Path) -> Result<Identity, ExecutorError> {
-    let passwd = rootfs::read_account_file(root, "/etc/passwd");
-    let group = rootfs::read_account_file(root, "/etc/group");
+    let passwd = rootfs::read_account_file(root, "/etc/passwd")?;
+    let group = rootfs::read_account_file(root, "/etc/group")?;
     Ok(users::resolve(spec.user.as_deref(), &spec.groups, &passwd, &group)?)
 }
 

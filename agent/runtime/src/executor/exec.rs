@@ -178,7 +178,7 @@ fn apply_options(
     } else if let Some(user) = &options.user {
         let [passwd, group] =
             ["/etc/passwd", "/etc/group"].map(|path| rootfs::read_account_file(root, path));
-        let identity = users::resolve(Some(user), &task.groups, &passwd, &group)?;
+        let identity = users::resolve(Some(user), &task.groups, &passwd?, &group?)?;
         process["user"]["uid"] = identity.uid.into();
         process["user"]["gid"] = identity.gid.into();
         process["user"]["additionalGids"] = identity.groups.into();

@@ -133,7 +133,10 @@ fn write_error(path: &Path, source: io::Error) -> ExecutorError {
 }
 
 /// Reads a small text file in the container. Returns "" if it is missing or not a regular file.
-pub fn read_account_file(root: &Path, path: &str) -> String {
+///
+/// # Errors
+/// It cannot be read. An empty result would give a numeric user the group 0.
+pub fn read_account_file(root: &Path, path: &str) -> Result<String, ExecutorError> {
     let read = || -> io::Result<String> {
         let flags = OFlags::RDONLY | OFlags::NONBLOCK;
         let file = File::from(open_in_root(root, Path::new(path), flags)?);
@@ -144,7 +147,10 @@ pub fn read_account_file(root: &Path, path: &str) -> String {
         file.take(ACCOUNTS_BYTES_MAX).read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     };
-    read().unwrap_or_default()
+    read().or_else(|source| match source.kind() {
+        io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Ok(String::new()),
+        _ => Err(ExecutorError::Read { path: path.into(), source }),
+    })
 }
 
 /// Creates a directory and its parents in the container, as Docker does for a missing working
@@ -294,10 +300,12 @@ mod tests {
         fs::write(root.path().join("real"), "inside").expect("file");
         symlink("/real", root.path().join("etc/passwd")).expect("symlink");
         symlink("../../../../../../../etc/passwd", root.path().join("etc/group")).expect("symlink");
-        assert_eq!(read_account_file(root.path(), "/etc/passwd"), "inside");
-        assert_eq!(read_account_file(root.path(), "/etc/group"), "inside");
-        assert_eq!(read_account_file(root.path(), "/etc"), "");
-        assert_eq!(read_account_file(root.path(), "/absent"), "");
+        assert_eq!(read_account_file(root.path(), "/etc/passwd").unwrap(), "inside");
+        assert_eq!(read_account_file(root.path(), "/etc/group").unwrap(), "inside");
+        assert_eq!(read_account_file(root.path(), "/etc").unwrap(), "");
+        assert_eq!(read_account_file(root.path(), "/absent").unwrap(), "");
+        symlink("/loop", root.path().join("loop")).expect("symlink");
+        assert!(read_account_file(root.path(), "/loop").is_err());
     }
 
     #[test]

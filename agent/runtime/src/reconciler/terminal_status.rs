@@ -102,12 +102,17 @@ pub fn terminal_status(
     } else if exit.code == 0 {
         // An OOM kill of a child is not a failure if the main process still exits with 0.
         TerminalStatus::new(TaskState::Finished, ExitReason::Exited, exit_text(0))
-    } else if exit.oom {
+    } else if exit.oom && exit.code == SIGNAL_BASE + libc::SIGKILL {
         failed(ExitReason::OutOfMemory, oom_text(spec.mem_limit_bytes))
-    } else if signal_of(exit.code).is_some() {
-        failed(ExitReason::Signaled, exit_text(exit.code))
     } else {
-        failed(ExitReason::Exited, exit_text(exit.code))
+        let reason = signal_of(exit.code).map_or(ExitReason::Exited, |_| ExitReason::Signaled);
+        // That may have been long ago, or be the cause.
+        let note = if exit.oom {
+            ". Before that, one of its processes was killed for lack of memory"
+        } else {
+            ""
+        };
+        failed(reason, exit_text(exit.code) + note)
     };
     TerminalStatus { exit_code: Some(exit.code), ..status }
 }
@@ -254,6 +259,14 @@ mod tests {
         let cases = [
             (exit(0), None, Finished, Exited, "Command exited with status 0", Some(0)),
             (exit(1), None, Failed, Exited, "Command exited with status 1", Some(1)),
+            (
+                oom(3),
+                None,
+                Failed,
+                Exited,
+                "Command exited with status 3. Before that, one of its processes was killed for lack of memory",
+                Some(3),
+            ),
             (exit(255), None, Failed, Exited, "Command exited with status 255", Some(255)),
             (
                 exit(139),

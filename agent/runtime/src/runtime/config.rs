@@ -336,7 +336,10 @@ fn resources(
 ) -> Value {
     let task = &launch.assignment.spec;
     let mut all = json!({ "devices": device_rules });
-    if host.hierarchies.has("cpu") {
+    if host.hierarchies.has("cpu") && host.hierarchies.is_unified() {
+        all["unified"] =
+            json!({ "cpu.weight": limits::weight(task.resources.cpus_milli).to_string() });
+    } else if host.hierarchies.has("cpu") {
         all["cpu"] = json!({ "shares": limits::shares(task.resources.cpus_milli) });
     }
     if host.hierarchies.has("pids") {
@@ -347,11 +350,8 @@ fn resources(
         let limit = i64::try_from(bytes).unwrap_or(i64::MAX);
         all["memory"] = json!({ "limit": limit });
         // The combined memory and swap limit, which defaults to the memory limit.
-        let memory_and_swap = match parameters.memory_swap {
-            Some(-1) => -1,
-            Some(memory_and_swap) => memory_and_swap.max(limit),
-            None => limit,
-        };
+        let total = limits::memory_and_swap(bytes, parameters);
+        let memory_and_swap = total.map_or(-1, |total| i64::try_from(total).unwrap_or(i64::MAX));
         if host.swap_accounting_v1 || (host.hierarchies.is_unified() && memory_and_swap != limit) {
             all["memory"]["swap"] = memory_and_swap.into();
         }

@@ -31,15 +31,16 @@ pub(super) fn quota_us(limit_milli: u64) -> u64 {
     (limit_milli.saturating_mul(CPU_PERIOD_US) / 1000).max(QUOTA_US_MIN)
 }
 
-/// Converts v1 shares to a v2 weight, as libcontainer does since runc 1.3.2. The minimum, default
-/// and maximum of v1 map to those of v2.
-fn weight(shares: u64) -> u64 {
-    if shares <= SHARES_MIN {
-        return 1;
-    }
-    let log = (shares as f64).log2();
-    let exponent = (log * log + 125.0 * log) / 612.0 - 7.0 / 34.0;
-    (10f64.powf(exponent).ceil() as u64).clamp(1, WEIGHT_MAX)
+/// Converts millicores to a cgroup v2 weight. libcontainer would derive it from the shares on a curve, which is not
+/// proportional.
+pub(super) fn weight(cpus_milli: u64) -> u64 {
+    cpus_milli.div_ceil(10).clamp(1, WEIGHT_MAX)
+}
+
+/// Returns the limit for memory and swap together, or `None` for any amount of swap.
+pub(super) fn memory_and_swap(mem_limit_bytes: u64, parameters: &Parameters) -> Option<u64> {
+    let total = parameters.memory_swap.map_or(Ok(0), u64::try_from).ok()?;
+    Some(total.max(mem_limit_bytes))
 }
 
 impl TaskCgroup<'_> {
@@ -49,22 +50,21 @@ impl TaskCgroup<'_> {
     /// # Errors
     /// The task uses more memory than the new limit, or the kernel rejects a value.
     pub fn resize(&self, spec: &TaskSpec) -> Result<(), CgroupError> {
-        self.set_memory(spec.mem_limit_bytes)?;
-        let parameters = spec.docker_parameters();
-        if spec.mem_limit_bytes.is_none() {
-            self.set_swap_max("max");
-        } else if !may_swap(spec.mem_limit_bytes, &parameters) {
-            self.forbid_swap();
-        }
-        let shares = shares(spec.resources.cpus_milli);
-        let value = if self.is_unified() { weight(shares) } else { shares };
+        let total = spec
+            .mem_limit_bytes
+            .and_then(|limit| memory_and_swap(limit, &spec.docker_parameters()));
+        self.set_memory(spec.mem_limit_bytes, total)?;
+        let swap = total.zip(spec.mem_limit_bytes).map(|(total, memory)| total - memory);
+        self.set_swap_max(&swap.map_or("max".into(), |bytes| bytes.to_string()));
+        let cpus_milli = spec.resources.cpus_milli;
+        let value = if self.is_unified() { weight(cpus_milli) } else { shares(cpus_milli) };
         if let Some(path) = self.existing_file("cpu", "cpu.shares", "cpu.weight") {
             put(path, value.to_string())?;
         }
         self.set_cpu_quota(spec.cpu_limit_milli.map(quota_us))
     }
 
-    fn set_memory(&self, limit: Option<u64>) -> Result<(), CgroupError> {
+    fn set_memory(&self, limit: Option<u64>, total: Option<u64>) -> Result<(), CgroupError> {
         let Some(path) = self.existing_file("memory", "memory.limit_in_bytes", "memory.max") else {
             return Ok(());
         };
@@ -74,7 +74,7 @@ impl TaskCgroup<'_> {
             (true, _) => put(path, limit.map_or("max".into(), |bytes| bytes.to_string())),
             (false, _) => {
                 let swap = self.existing_file("memory", "memory.memsw.limit_in_bytes", "");
-                set_memory_v1(&path, swap.as_deref(), before, limit)
+                set_memory_v1(&path, swap.as_deref(), before, limit, total)
             }
         }
     }
@@ -93,10 +93,11 @@ fn set_memory_v1(
     swap: Option<&Path>,
     before: u64,
     limit: Option<u64>,
+    total: Option<u64>,
 ) -> Result<(), CgroupError> {
-    let value = limit.map_or("-1".into(), |bytes| bytes.to_string());
-    let memory = || put_memory(path, &value, limit);
-    let set_memsw = || swap.map_or(Ok(()), |swap| put_memory(swap, &value, limit));
+    let text = |bytes: Option<u64>| bytes.map_or("-1".into(), |bytes| bytes.to_string());
+    let memory = || put_memory(path, &text(limit), limit);
+    let set_memsw = || swap.map_or(Ok(()), |swap| put_memory(swap, &text(total), total));
     if limit.is_none_or(|limit| limit >= before) {
         return set_memsw().and_then(|()| memory());
     }
@@ -168,10 +169,7 @@ pub fn check_files(limits: &[Ulimit]) -> Result<(), ConfigError> {
 /// Returns whether a container may use swap: without a memory limit, or with a higher limit for memory
 /// and swap together.
 pub fn may_swap(mem_limit_bytes: Option<u64>, parameters: &Parameters) -> bool {
-    let exceeds = |limit| {
-        parameters.memory_swap.is_some_and(|total| u64::try_from(total).unwrap_or(u64::MAX) > limit)
-    };
-    mem_limit_bytes.is_none_or(exceeds)
+    mem_limit_bytes.is_none_or(|limit| memory_and_swap(limit, parameters) != Some(limit))
 }
 
 #[cfg(test)]
@@ -187,13 +185,13 @@ mod tests {
     }
 
     #[test]
-    fn v1_shares_map_to_v2_weights() {
+    fn shares_and_weights_are_proportional() {
         // (millicores, v1 shares, v2 weight)
-        let cases = [(0, 2, 1), (1, 2, 1), (250, 256, 35), (1000, 1024, 100), (2000, 2048, 174)];
+        let cases = [(0, 2, 1), (1, 2, 1), (250, 256, 25), (1000, 1024, 100), (2000, 2048, 200)];
         for (milli, v1, v2) in cases {
-            assert_eq!((shares(milli), weight(shares(milli))), (v1, v2), "{milli}");
+            assert_eq!((shares(milli), weight(milli)), (v1, v2), "{milli}");
         }
-        assert_eq!((shares(u64::MAX), weight(SHARES_MAX)), (SHARES_MAX, WEIGHT_MAX));
+        assert_eq!((shares(u64::MAX), weight(u64::MAX)), (SHARES_MAX, WEIGHT_MAX));
     }
 
     #[test]
@@ -208,14 +206,15 @@ mod tests {
         let write = |path: &Path, value: &str| fs::write(path, value).expect("writes");
         write(&memory, "100");
         write(&memsw, "100");
-        set_memory_v1(&memory, Some(&memsw), 100, Some(200)).expect("grows");
-        assert_eq!((read(&memory), read(&memsw)), (Some("200".into()), Some("200".into())));
-        set_memory_v1(&memory, None, 200, None).expect("without swap accounting");
+        set_memory_v1(&memory, Some(&memsw), 100, Some(200), Some(500)).expect("grows");
+        assert_eq!((read(&memory), read(&memsw)), (Some("200".into()), Some("500".into())));
+        set_memory_v1(&memory, None, 200, None, None).expect("without swap accounting");
         assert_eq!(read(&memory), Some("-1".into()));
         // If the combined limit is rejected, the memory limit is rolled back.
         write(&memory, "200");
         let absent = dir.path().join("absent/both");
-        set_memory_v1(&memory, Some(&absent), 200, Some(50)).expect_err("no such directory");
+        set_memory_v1(&memory, Some(&absent), 200, Some(50), Some(50))
+            .expect_err("no such directory");
         assert_eq!(read(&memory), Some("200".into()));
     }
 }

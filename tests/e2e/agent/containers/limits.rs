@@ -89,8 +89,7 @@ fn cpu_is_limited_after_the_start(fixture: Fixture) -> Outcome {
     expect(before == "-1" || before.starts_with("max"), before)?;
     let shares = cgroup_file(&fixture, "t", "cpu", "cpu.shares", "cpu.weight")?;
     if fixture.runtime.hierarchies().is_unified() {
-        // The exact weight differs between runtimes; it must be below the default.
-        expect(shares.parse().is_ok_and(|weight| (1..100).contains(&weight)), shares)?
+        expect(shares == "25", shares)?
     } else {
         expect(shares == "256", shares)?
     }
@@ -119,12 +118,7 @@ fn limits_change_in_a_running_container(fixture: Fixture) -> Outcome {
         (None, 1000, Some(500), half_cpu),
         (Some(32), 1000, None, unlimited),
     ];
-    let shares = |milli: u64| match (unified, milli) {
-        (false, milli) => (milli * 1024 / 1000).to_string(),
-        (true, 2000) => "174".into(),
-        (true, 1000) => "100".into(),
-        (true, _) => "59".into(),
-    };
+    let shares = |milli: u64| if unified { milli / 10 } else { milli * 1024 / 1000 }.to_string();
     for (mib, milli, cpu_limit, quota) in sizes {
         spec.mem_limit_bytes = mib.map(|mib: u64| mib * MIB);
         spec.resources.cpus_milli = milli;
