@@ -6,7 +6,7 @@ version=@VERSION@
 from='@BASE_URL@'
 config=/etc/bramble/bramble.toml
 start_seconds_max=120
-token='' join='' method='' start=yes dirty_limit=offer
+token='' join='' method='' start=yes dirty_limit=auto
 dirty_limit_file=/etc/sysctl.d/60-bramble.conf
 
 usage() {
@@ -21,7 +21,8 @@ Usage: sudo sh install.sh [OPTIONS]
   --binary           install the static binary even on a host that has apt
   --no-start         install only
   --dirty-limit WHEN limit the host's unwritten data to 8 MiB, so that apps cannot stall the cluster on a
-                     slow disk: 'always', or 'auto' if bramble's data is on an SD card and no limit is set
+                     slow disk: 'always', or 'auto' (default) to leave it to the node, which limits
+                     SD cards, eMMC and removable disks
 
 With BRAMBLE_SETUP_CODE in the environment, that secret creates the first user in the web UI.
 BRAMBLE_SHA256SUMS names a trusted copy of the release's checksums, which are otherwise downloaded.
@@ -51,7 +52,7 @@ parse() {
         esac
         shift
     done
-    case $dirty_limit in offer | auto | always) ;; *) fail "--dirty-limit is '$dirty_limit'; write always or auto" ;; esac
+    case $dirty_limit in auto | always) ;; *) fail "--dirty-limit is '$dirty_limit'; write always or auto" ;; esac
 }
 
 # Sets cpu, architecture and method.
@@ -183,23 +184,9 @@ set_setup_code() {
     printf '\nsetup-code = "%s"\n' "$(printf %s "$BRAMBLE_SETUP_CODE" | sed 's/["\\]/\\&/g')" >> "$config"
 }
 
-is_data_on_sd_card() {
-    directory=$("$bramble" up --print-config | sed -n 's/^data-dir  *"\([^"]*\)".*/\1/p')
-    while [ ! -d "${directory:=/var/lib}" ]; do directory=$(dirname "$directory"); done
-    # The listing includes the disks below LVM or LUKS.
-    lsblk -nslo NAME "$(findmnt -nvo SOURCE -T "$directory")" 2>/dev/null | grep -q '^mmcblk'
-}
-
 limit_dirty_pages() {
+    [ "$dirty_limit" = always ] || return 0
     limits='vm.dirty_bytes=8388608 vm.dirty_background_bytes=2097152'
-    if [ "$dirty_limit" != always ]; then
-        { [ "$(sysctl -n vm.dirty_bytes 2>/dev/null)" = 0 ] && is_data_on_sd_card; } || return 0
-    fi
-    if [ "$dirty_limit" = offer ]; then
-        echo "The data is on an SD card, where an app that writes a lot can stall the cluster. To prevent that, run:"
-        echo "  sudo sh -c 'sysctl -w $limits > $dirty_limit_file'"
-        return
-    fi
     mkdir -p "$(dirname "$dirty_limit_file")"
     echo "$limits" | tr ' ' '\n' > "$dirty_limit_file"
     sysctl -q -p "$dirty_limit_file" || echo "warning: $dirty_limit_file could not be applied now" >&2

@@ -77,7 +77,7 @@ install_node() {
     *) echo "bramble: copy the release to the directory bramble on the boot partition" && exit 1 ;;
     esac
     export BRAMBLE_SETUP_CODE="$setup_code"
-    sh "$self.sh" --from "$from" --dirty-limit auto ${token:+--token "$token"} ${join:+--join "$join"}
+    sh "$self.sh" --from "$from" ${token:+--token "$token"} ${join:+--join "$join"}
 }
 
 # cloud-init keeps copies of this file. One is a pickle, so the replacement must have the same length.

@@ -4,14 +4,13 @@ import os
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 from lab import run
 
 SIZE_BYTES = 6 << 30
 LIMITS = "x-bps-write=10000000,x-iops-write=500,x-bps-read=40000000,x-iops-read=1500"
 START_SECONDS_MAX = 30
-DIRTY_BYTES = 8 << 20
 
 
 @contextmanager
@@ -47,11 +46,22 @@ def mounted(mount_point: str) -> Iterator[str]:
 
 
 @contextmanager
-def dirty_limit(sysfs: str) -> Iterator[None]:
-    """Limits the unwritten data of one card, as `vm.dirty_bytes` does for a whole host."""
-    with setting(f"{sysfs}/bdi/strict_limit", "1", "0"), setting(f"{sysfs}/bdi/max_ratio", "100", "100"):
-        with open(f"{sysfs}/bdi/max_bytes", "w") as file:
-            file.write(str(DIRTY_BYTES))
+def as_removable(cards: list[str], tree: str) -> Iterator[None]:
+    """Gives new nodes a sysfs in which the cards are removable disks, as real ones would be."""
+    with ExitStack() as stack:
+        for card in cards:
+            with open(f"{card}/dev") as file:
+                device = f"{tree}/dev/block/{file.read().strip()}"
+            os.makedirs(device)
+            os.symlink(f"{card}/bdi", f"{device}/bdi")
+            with open(f"{device}/removable", "w") as file:
+                file.write("1")
+            # A node that is killed leaves its limit.
+            for name, default in (("strict_limit", "0"), ("max_ratio", "100")):
+                if os.path.exists(f"{card}/bdi/{name}"):
+                    stack.enter_context(setting(f"{card}/bdi/{name}", default, default))
+        os.environ["BRAMBLE_SYSFS"] = tree
+        stack.callback(os.environ.pop, "BRAMBLE_SYSFS")
         yield
 
 

@@ -33,6 +33,7 @@ def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
         cards = [stack.enter_context(sd_card.mounted(f"{host.root}/data")) for host in lab.hosts]
         for host in lab.hosts:
             os.symlink(f"{host.root}/data", f"{root}/etcd-{host.name}")
+        stack.enter_context(sd_card.as_removable(cards, f"{root}/sysfs"))
         stack.callback(lab.close)
         lab.resources += ["--insecure-registries", REGISTRY]
         lab.form()
@@ -41,13 +42,7 @@ def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
         first_term = term(lab)
         with kv.etcd(lab, root) as etcd:
             pull(lab, etcd, root, megabytes, rows)
-            # The limit that `doctor` recommends, for the cards only. It needs Linux 6.2.
-            if os.path.exists(f"{cards[0]}/bdi/max_bytes"):
-                with ExitStack() as limits:
-                    for card in cards:
-                        limits.enter_context(sd_card.dirty_limit(card))
-                    copy(lab, etcd, megabytes, "limited", rows)
-            copy(lab, etcd, megabytes, "unlimited", rows)
+            copy(lab, etcd, megabytes, rows)
         largest_write(lab, rows)
         if term(lab) > first_term:
             print_election_logs(lab)
@@ -70,10 +65,11 @@ def pull(lab: Lab, etcd: Host, root: str, megabytes: int, rows: Rows) -> None:
     lab.masters[0].call("DELETE", "/v2/apps/pulled?force=true")
 
 
-def copy(lab: Lab, etcd: Host, megabytes: int, name: str, rows: Rows) -> None:
+def copy(lab: Lab, etcd: Host, megabytes: int, rows: Rows) -> None:
+    name = "copy"
     command = f"dd if=/dev/zero of=copy bs=1M count={megabytes} conv=fsync && echo done && sleep 100000"
     app = {**ON_EVERY_NODE, "id": name, "cmd": command, "mem": 256}
-    with observed(lab, etcd, f"a {megabytes} MB copy on all nodes, {name} dirty pages", rows):
+    with observed(lab, etcd, f"a {megabytes} MB copy on all nodes", rows):
         lab.masters[0].call("POST", "/v2/apps", app)
         lab.wait("three copies", lambda: lab.masters[0].verb_output("logs", name).count("done") == 3,
                  1, PATIENCE_S)

@@ -1,6 +1,7 @@
 //! Watches for changes that other software makes to the host. Repairs them where possible and
 //! raises alerts for the rest.
 
+mod dirty_limit;
 mod pressure;
 
 use crate::gateway::Gateway;
@@ -12,7 +13,9 @@ use crate::runtime::cgroup::CgroupError;
 use crate::runtime::{Runtime, RuntimeError};
 use crate::volumes::Volumes;
 use bramble_core::model::{BYTES_PER_MIB, HostAlert, HostAlertKind, Pressure};
+use bramble_image_format::sysctl::VM_DIR;
 use bramble_protocol::{ALERTS_FILE, codec};
+use dirty_limit::DirtyLimit;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -139,6 +142,8 @@ impl HostMonitor {
         let mut configuration = Vec::new();
         let mut reported = Vec::new();
         let disk = pressure::describe_disk(&self.sysfs, &self.data_dir);
+        let dirty_limit =
+            DirtyLimit::apply(&self.sysfs, Path::new(VM_DIR), &self.data_dir, &self.run_dir);
         for pass in 0..u64::MAX {
             if pass % SLOW_PASSES == 0 {
                 configuration = wifi_alerts(&self.sysfs).await;
@@ -163,7 +168,7 @@ impl HostMonitor {
             alerts.extend(crate::hardware::space_alerts(&self.data_dir, &self.run_dir));
             alerts.extend(self.memory_alert().await);
             let reading = pressure::read();
-            alerts.extend(pressure::alerts(reading, &disk));
+            alerts.extend(pressure::alerts(reading, &disk, dirty_limit.is_some()));
             self.pressure.send_replace(Some(reading));
             let alerts = self.alerts.set_others(alerts);
             let previous = std::mem::replace(&mut reported, alerts.clone());

@@ -1,4 +1,4 @@
-//! Kernel settings that node images apply, and that `bramble doctor` recommends on other hosts.
+//! Kernel settings for hosts with a slow disk or little memory.
 
 /// Limits the unwritten data to what an SD card writes in about a second. By default the kernel
 /// allows a fifth of the memory, and a sync of the Raft log can wait for all of it.

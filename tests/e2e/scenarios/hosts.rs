@@ -163,33 +163,61 @@ fn a_trial_as_root_leaves_the_hosts_node_alone() {
 }
 
 #[e2e]
-fn the_installer_limits_dirty_pages_on_an_sd_card_or_on_request() {
+fn the_installer_limits_dirty_pages_only_on_request() {
     let installer = std::fs::read_to_string(repository_path("cross/packaging/install.sh")).unwrap();
     let functions = installer.strip_suffix("main \"$@\"\n").expect("the script ends with main");
-    for (options, disk, current, is_written, is_offered) in [
-        ("--dirty-limit auto", "mmcblk0", 0, true, false),
-        ("--dirty-limit=auto", "mmcblk0", 4096, false, false),
-        ("--dirty-limit auto", "nvme0n1", 0, false, false),
-        ("--dirty-limit always", "nvme0n1", 4096, true, false),
-        ("", "mmcblk0", 0, false, true),
-        ("", "sda", 0, false, false),
-    ] {
+    for (options, is_written) in
+        [("", false), ("--dirty-limit auto", false), ("--dirty-limit=always", true)]
+    {
         let directory = tempfile::tempdir().expect("a directory can be made");
         let file = directory.path().join("sysctl.d/limit.conf");
         let script = format!(
-            "{functions}\nlsblk() {{ echo root; echo {disk}; }}\nsysctl() {{ echo {current}; }}\n\
-             dirty_limit_file={} bramble={}\nparse {options}\nlimit_dirty_pages",
-            file.display(),
-            bramble_tests::bramble().display()
+            "{functions}\nsysctl() {{ :; }}\ndirty_limit_file={}\nparse {options}\nlimit_dirty_pages",
+            file.display()
         );
         let mut shell = std::process::Command::new("sh");
         shell.args(["-c", &script]);
-        assert_eq!(
-            succeed(shell).contains("sysctl -w vm.dirty_bytes="),
-            is_offered,
-            "{options} {disk}"
-        );
+        succeed(shell);
         let expected = "vm.dirty_bytes=8388608\nvm.dirty_background_bytes=2097152\n";
         assert_eq!(std::fs::read_to_string(file).ok().as_deref(), is_written.then_some(expected));
     }
+}
+
+/// A loop device stands in for the card. `make test-vm` runs this on a kernel without limits for devices.
+#[e2e(alone, seconds = 5)]
+fn a_node_limits_the_unwritten_data_of_a_removable_disk_while_it_runs() {
+    use std::os::unix::fs::{MetadataExt, symlink};
+    let (disk, sysfs) = (bramble_tests::Disk::create(), tempfile::tempdir().unwrap());
+    let number = disk.mount_point().metadata().unwrap().dev();
+    let name =
+        format!("dev/block/{}:{}", nix::sys::stat::major(number), nix::sys::stat::minor(number));
+    let (card, bdi) =
+        (sysfs.path().join(&name), std::path::Path::new("/sys").join(name).join("bdi"));
+    std::fs::create_dir_all(&card).unwrap();
+    std::fs::write(card.join("removable"), "1\n").unwrap();
+    symlink(&bdi, card.join("bdi")).unwrap();
+    let settings = if bdi.join("max_bytes").exists() {
+        ["max_bytes", "max_ratio", "strict_limit"].map(|name| bdi.join(name))
+    } else {
+        ["dirty_bytes", "dirty_ratio", "dirty_background_ratio"]
+            .map(|name| format!("/proc/sys/vm/{name}").into())
+    };
+    let read = || {
+        settings
+            .each_ref()
+            .map(|path| std::fs::read_to_string(path).unwrap().trim().parse::<u64>().unwrap())
+    };
+    let before = read();
+    let mut node = Node::builder()
+        .env("BRAMBLE_SYSFS", sysfs.path())
+        .data_dir(&disk.mount_point().join("data"))
+        .start();
+    // The kernel keeps a device's limit as a ratio of the free memory.
+    let is_limited = || (4 << 20..16 << 20).contains(&read()[0]).then_some(());
+    eventually("the limit", is_limited);
+    node.stop(nix::sys::signal::Signal::SIGKILL);
+    node.up();
+    eventually("the limit", is_limited);
+    node.down();
+    assert_eq!(read()[1..], before[1..]);
 }

@@ -30,7 +30,11 @@ fn full_stall_percent(stalls: &str) -> Option<u8> {
 }
 
 /// `disk` is the result of [`describe_disk`].
-pub(super) fn alerts(pressure: Pressure, disk: &str) -> impl Iterator<Item = HostAlert> + use<> {
+pub(super) fn alerts(
+    pressure: Pressure,
+    disk: &str,
+    is_limited: bool,
+) -> impl Iterator<Item = HostAlert> + use<> {
     let slowest = pressure.slowest_sync_ms.map(Duration::from_millis);
     let slow_disk =
         slowest.filter(|duration| *duration > SLOW_SYNC.duration()).map(|slowest| HostAlert {
@@ -39,7 +43,11 @@ pub(super) fn alerts(pressure: Pressure, disk: &str) -> impl Iterator<Item = Hos
                 "a sync of {disk} took {:.1} s in the last 15 minutes",
                 slowest.as_secs_f64()
             ),
-            command: if has_dirty_limit() { String::new() } else { dirty_limit_command() },
+            command: if is_limited || has_dirty_limit() {
+                String::new()
+            } else {
+                dirty_limit_command()
+            },
         });
     let stalled =
         pressure.memory_stall_percent.filter(|percent| *percent >= MEMORY_STALL_PERCENT_ALERT);
@@ -91,7 +99,9 @@ mod tests {
                 memory_stall_percent: Some(percent),
                 leader_changes: 0,
             };
-            alerts(pressure, "/data on mmcblk0p4").map(|alert| alert.detail).collect::<Vec<_>>()
+            alerts(pressure, "/data on mmcblk0p4", true)
+                .map(|alert| alert.detail)
+                .collect::<Vec<_>>()
         };
         assert!(details(3_000, 9).is_empty());
         assert_eq!(

@@ -24,7 +24,7 @@ pub struct Disk {
 
 impl Disk {
     /// Creates and mounts an empty disk.
-    pub(crate) fn create() -> Self {
+    pub fn create() -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let image = directory.path().join("image");
         format(&image, SIZE_BYTES);

@@ -28,6 +28,7 @@ mod wire;
 pub use binary::{bramble, previous_release, repository_path};
 pub use bramble_skip::{require_programs, require_root, skip};
 pub use bramble_test_macros::e2e;
+pub use disk::Disk;
 pub use image::{BusyboxImage, host_architecture, sha256};
 pub use installed::Client;
 pub use joined::{JoinedAgent, is_connected};
