@@ -22,9 +22,9 @@ pub const EVENT: &str = "/run/dhcp-event";
 pub const CONFIGURED: &str = "bramble.toml";
 /// A smaller MTU is a mistake of the DHCP server, and too small for IPv6 and QUIC.
 const MTU_MIN: u16 = 1280;
-/// Default route metrics. Ethernet is preferred over Wi-Fi.
-pub const METRIC_WIRED: u32 = 100;
-pub const METRIC_WIFI: u32 = 200;
+/// Ethernet is preferred over Wi-Fi. Each interface adds its index, because a route replaces one with the same metric.
+const METRIC_WIRED: u32 = 100;
+const METRIC_WIFI: u32 = 1_000_000;
 
 /// The addresses of an interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +50,15 @@ pub struct Lease {
 impl Lease {
     fn path(interface: &str) -> PathBuf {
         Path::new(STATE_DIR).join(interface)
+    }
+
+    fn all_routes(&self) -> Vec<Route> {
+        let default = self.gateway.map(|gateway| Route {
+            network: Ipv4Addr::UNSPECIFIED,
+            prefix: 0,
+            gateway,
+        });
+        default.iter().chain(&self.routes).copied().collect()
     }
 
     pub fn read(interface: &str) -> Lease {
@@ -212,12 +221,14 @@ pub fn apply(interface: &str, before: &Lease, lease: &Lease) -> io::Result<()> {
     if let Some((address, prefix)) = lease.address {
         netlink::add_address(interface, address, prefix)?;
     }
-    let metric = if super::is_wifi(interface) { METRIC_WIFI } else { METRIC_WIRED };
-    let default =
-        lease.gateway.map(|gateway| Route { network: Ipv4Addr::UNSPECIFIED, prefix: 0, gateway });
-    let routes = default.iter().chain(&lease.routes);
+    let metric = netlink::index(interface)?
+        + if super::is_wifi(interface) { METRIC_WIFI } else { METRIC_WIRED };
+    let (routes, earlier) = (lease.all_routes(), before.all_routes());
+    let withdrawn = earlier.iter().filter(|route| !routes.contains(route));
     // A bad route must cost neither the other routes nor the DNS servers.
-    let results = Vec::from_iter(routes.map(|route| netlink::add_route(interface, *route, metric)));
+    let removed = withdrawn.map(|route| netlink::remove_route(interface, *route, metric));
+    let added = routes.iter().map(|route| netlink::add_route(interface, *route, metric));
+    let results = Vec::from_iter(removed.chain(added));
     lease.save(interface);
     results.into_iter().collect()
 }

@@ -47,6 +47,13 @@ impl Network {
         if config.network.address.is_none() && !config.network.dns.is_empty() {
             Lease { dns: config.network.dns.clone(), ..Lease::default() }.save(dhcp::CONFIGURED);
         }
+        // Linux would keep using the routes of an interface whose cable is pulled, also with Wi-Fi at hand.
+        for family in ["ipv4", "ipv6"] {
+            let path = format!("/proc/sys/net/{family}/conf/all/ignore_routes_with_linkdown");
+            if let Err(error) = fs::write(&path, "1") {
+                log(&format!("{path}: {error}"));
+            }
+        }
         let result =
             netlink::up("lo").and_then(|()| netlink::add_address("lo", Ipv4Addr::LOCALHOST, 8));
         if let Err(error) = result {
@@ -115,7 +122,9 @@ impl Network {
         };
         let to_message = |(radio, _): (&String, &Instant)| {
             let name = &wifi.ssid;
-            format!("{radio} is not connected to \"{name}\". Check ssid, password and country")
+            format!(
+                "{radio} is not connected to \"{name}\". Check ssid, password and country, and that the network allows WPA2"
+            )
         };
         self.wifi_started_at.iter().filter(is_unconnected).map(to_message).collect()
     }

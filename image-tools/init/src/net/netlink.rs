@@ -13,6 +13,7 @@ const RTM_NEWLINK: u16 = 16;
 const RTM_NEWADDR: u16 = 20;
 const RTM_DELADDR: u16 = 21;
 const RTM_NEWROUTE: u16 = 24;
+const RTM_DELROUTE: u16 = 25;
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 const IFA_BROADCAST: u16 = 4;
@@ -75,6 +76,18 @@ pub fn remove_address(interface: &str, address: Ipv4Addr, prefix: u8) -> io::Res
 
 /// Sets a route. The kernel uses the one with the lowest metric.
 pub fn add_route(interface: &str, route: Route, metric: u32) -> io::Result<()> {
+    request(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, &route_body(interface, route, metric)?)
+}
+
+/// Removes a route. Succeeds if it is already absent.
+pub fn remove_route(interface: &str, route: Route, metric: u32) -> io::Result<()> {
+    match request(RTM_DELROUTE, 0, &route_body(interface, route, metric)?) {
+        Err(error) if error.raw_os_error() == Some(libc::ESRCH) => Ok(()),
+        other => other,
+    }
+}
+
+fn route_body(interface: &str, route: Route, metric: u32) -> io::Result<Vec<u8>> {
     let is_direct = route.gateway.is_unspecified();
     // The flag accepts a gateway outside the subnet, as hosting providers assign with a /32 address.
     let (scope, flags) =
@@ -88,7 +101,7 @@ pub fn add_route(interface: &str, route: Route, metric: u32) -> io::Result<()> {
     }
     attribute(&mut body, RTA_OIF, &index(interface)?.to_ne_bytes());
     attribute(&mut body, RTA_PRIORITY, &metric.to_ne_bytes());
-    request(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, &body)
+    Ok(body)
 }
 
 fn address_body(interface: &str, address: Ipv4Addr, prefix: u8) -> io::Result<Vec<u8>> {

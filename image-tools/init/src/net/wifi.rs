@@ -1,5 +1,6 @@
 //! Wi-Fi: runs wpa_supplicant, which connects to the network in the node's settings.
 
+use super::super::identity::hex;
 use super::super::tree::write_file;
 use crate::process::ProgramError;
 use bramble_image_format::config::Wifi;
@@ -27,15 +28,26 @@ pub fn disable_power_saving(interface: &str) -> Vec<String> {
 fn config(wifi: &Wifi) -> String {
     let country = wifi.country.as_ref().map(|code| format!("country={code}\n"));
     // Hex-encode the SSID, so that no character needs quoting.
-    let ssid = super::super::identity::hex(wifi.ssid.as_bytes());
+    let ssid = hex(wifi.ssid.as_bytes());
     let key = match &wifi.password {
         None => "key_mgmt=NONE".to_string(),
-        // A raw key is unquoted and a passphrase is quoted. The passphrase needs no escaping,
-        // because it extends to the last quote on the line.
+
         Some(key) if key.len() == 64 => format!("psk={key}"),
-        Some(phrase) => format!("psk=\"{phrase}\""),
+        // wpa_supplicant cannot quote every passphrase, so it gets the key (IEEE 802.11, annex J.4).
+        Some(phrase) => {
+            let key = pbkdf2::pbkdf2_hmac_array::<sha1::Sha1, 32>(
+                phrase.as_bytes(),
+                wifi.ssid.as_bytes(),
+                4096,
+            );
+            format!("psk={}", hex(&key))
+        }
     };
-    let secure = if wifi.password.is_some() { "\n\tkey_mgmt=WPA-PSK WPA-PSK-SHA256" } else { "" };
+    let secure = if wifi.password.is_some() {
+        "\n\tkey_mgmt=WPA-PSK WPA-PSK-SHA256\n\tieee80211w=1"
+    } else {
+        ""
+    };
     format!(
         "{}network={{\n\tssid={ssid}\n\tscan_ssid=1\n\t{key}{secure}\n}}\n",
         country.unwrap_or_default()
@@ -47,16 +59,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ssid_and_passphrase_are_passed_unchanged() {
+    fn neither_ssid_nor_passphrase_needs_quoting() {
         let mut wifi = Wifi { ssid: "a\"b".into(), password: None, country: Some("DE".into()) };
         let expected = "country=DE\nnetwork={\n\tssid=612262\n\tscan_ssid=1\n\tkey_mgmt=NONE\n}\n";
         assert_eq!(config(&wifi), expected);
-        (wifi.password, wifi.country) = (Some("pass \"word\"".into()), None);
+        // The first test vector of the standard.
+        wifi = Wifi { ssid: "IEEE".into(), password: Some("password".into()), country: None };
+        let key = "psk=f42c6fc52df0ebef9ebb4b90b38a5f902e83fe1b135a70e23aed762e9710a12e\n";
         let text = config(&wifi);
-        assert!(
-            text.starts_with("network={") && text.contains("psk=\"pass \"word\"\"\n"),
-            "{text}"
-        );
+        assert!(text.starts_with("network={") && text.contains(key), "{text}");
         wifi.password = Some("ab".repeat(32));
         assert!(config(&wifi).contains(&format!("psk={}\n", "ab".repeat(32))));
     }
