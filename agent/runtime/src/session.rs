@@ -21,6 +21,7 @@ use crate::offers::Withheld;
 use crate::reconciler::ReconcilerHandle;
 use crate::streams::Streams;
 use bramble_core::model::{AdvertisedAddress, Agent, NodeId};
+use bramble_net::PeerAddress;
 use bramble_net::{
     Alpn, CloseReason, Directory, Endpoint, EndpointError, FrameError, Link, quic_stream,
     wait_for_silence,
@@ -288,7 +289,7 @@ async fn session(
     let dismissal = endpoint.dismissal();
     let link = dial(endpoint, &session_context.directory, preferred, rejecting).await?;
     let connection = CloseOnDrop(link.connection.clone());
-    let address: SocketAddr = link.connection.remote_address();
+    let address: SocketAddr = link.connection.peer_address();
     if let Some(peer) = &link.peer {
         session_context.directory.record(&peer.node_id, peer.role, address);
     }

@@ -4,6 +4,7 @@
 //! that address has authenticated with its key. The address book must never be written to the
 //! replicated log.
 
+use crate::PeerAddress;
 use bramble_core::model::{NodeId, NodeRole};
 use bramble_protocol::message::NodeObservation;
 use parking_lot::Mutex;
@@ -115,7 +116,7 @@ impl Directory {
     pub async fn follow(&self, node_id: &NodeId, role: NodeRole, link: &Connection) {
         let mut recorded = None;
         while timeout(MIGRATION_POLL_INTERVAL, link.closed()).await.is_err() {
-            let current = link.remote_address();
+            let current = link.peer_address();
             if recorded.replace(current) != Some(current) {
                 self.record(node_id, role, current);
             }

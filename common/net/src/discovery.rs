@@ -353,6 +353,12 @@ fn instance_name(announcement: &Announcement) -> String {
     format!("{}-{}", &announcement.name[..end], id_digits(&announcement.node_id))
 }
 
+/// Sends nothing.
+fn is_routed_ipv4(address: &SocketAddr) -> bool {
+    let socket = || std::net::UdpSocket::bind((std::net::Ipv4Addr::UNSPECIFIED, 0));
+    address.is_ipv4() && socket().and_then(|socket| socket.connect(address)).is_ok()
+}
+
 /// Parses an announcement. Returns `None` if it is incomplete.
 fn read_service(service: &ResolvedService, ipv4_only: bool) -> Option<DiscoveredNode> {
     let cluster = service.get_property_val_str("cluster")?.to_string();
@@ -365,6 +371,10 @@ fn read_service(service: &ResolvedService, ipv4_only: bool) -> Option<Discovered
         .map(|ip| address(ip, service.get_port()))
         .filter(|address| address.is_ipv4() || !ipv4_only)
         .collect();
+    // Tasks have only IPv4, and a node advertises the address over which it reaches the others.
+    if addresses.iter().any(is_routed_ipv4) {
+        addresses.retain(SocketAddr::is_ipv4);
+    }
     addresses.sort_by_key(|addr| (preference(addr), *addr));
     addresses.dedup();
     if addresses.is_empty() {

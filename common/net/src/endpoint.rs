@@ -15,6 +15,7 @@ use super::port::Port;
 use super::stream::{Stream, local_stream};
 use super::tls::{self, NodeTrustStore, TlsError, Trust};
 use super::transport::{self, Path};
+use crate::PeerAddress;
 use bramble_core::model::NodeId;
 use bramble_protocol::heartbeat::Heartbeat;
 use futures_util::StreamExt;
@@ -489,7 +490,7 @@ pub(super) fn peer_certificates(connection: &quinn::Connection) -> Vec<Certifica
 }
 
 fn authenticated_peer(connection: &quinn::Connection) -> Result<Option<Peer>, EndpointError> {
-    let addr = connection.remote_address();
+    let addr = connection.peer_address();
     peer_certificates(connection)
         .first()
         .map(|leaf| peer_of(leaf).map_err(|source| EndpointError::Certificate { addr, source }))

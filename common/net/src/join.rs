@@ -9,6 +9,7 @@ use super::pki::certificate::{CertificateError, cluster_id_of, peer_of};
 use super::pki::identity::{NodeKey, node_id_of, verify_signature};
 use super::pki::token::{JoinToken, secret_digest};
 use super::tls::{TlsError, verify_issued};
+use crate::PeerAddress;
 use bramble_core::level::LEVEL;
 use bramble_core::model::{Node, NodeRole, Time};
 use bramble_io::{FrameError, read_frame_within, write_frame};
@@ -295,11 +296,11 @@ async fn handle_join_request(link: &Link, admit: &dyn Admit) -> Result<(), JoinE
             JoinReply::Admitted { certificate, name: Some(name), note }
         }
         Err(Refusal::Never(reason)) => {
-            tracing::warn!(addr = %connection.remote_address(), reason, "rejected join request");
+            tracing::warn!(addr = %connection.peer_address(), reason, "rejected join request");
             JoinReply::Refused { reason }
         }
         Err(Refusal::NotNow(reason)) => {
-            tracing::info!(addr = %connection.remote_address(), reason, "deferred join request");
+            tracing::info!(addr = %connection.peer_address(), reason, "deferred join request");
             JoinReply::NotNow { reason }
         }
     };

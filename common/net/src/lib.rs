@@ -15,6 +15,7 @@ mod http_client;
 mod join;
 mod kernel;
 mod links;
+mod peer_address;
 mod pki;
 mod port;
 mod probe;
@@ -67,6 +68,7 @@ pub use kernel::ports_in_use::{
 pub use kernel::proc_sockets::{find_socket, holds_socket};
 pub use kernel::sock_diag::{SocketOwner, connection_owner};
 pub use links::{LinkError, Links, consume_end};
+pub use peer_address::PeerAddress;
 pub use pki::authority::{CaError, ClusterCa};
 pub use pki::certificate::{CertificateError, Peer, cluster_id_of, peer_of};
 pub use pki::https_ca::{HttpsCa, HttpsCaError, certificate_of, validity};

@@ -7,6 +7,7 @@ use super::close_reason::CloseReason;
 use super::directory::Directory;
 use super::endpoint::{Alpn, Endpoint};
 use super::transport::LONG_ROUND_TRIP;
+use crate::PeerAddress;
 use bramble_core::model::NodeId;
 use bramble_io::{FrameError, read_frame, write_frame};
 use futures_util::stream::FuturesUnordered;
@@ -234,7 +235,7 @@ impl Links {
                     // addresses.
                     suspect.is_alive = suspect.suspected_at.elapsed() >= STALE_LINK_TIMEOUT;
                 } else if suspect.since.elapsed() >= STALE_LINK_TIMEOUT {
-                    tracing::debug!(address = %link.remote_address(), "closing link to a node's previous address");
+                    tracing::debug!(address = %link.peer_address(), "closing link to a node's previous address");
                     link.close(
                         1u32.into(),
                         b"nothing is heard here, and the node was seen elsewhere",
@@ -272,7 +273,7 @@ impl Links {
             |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
         let with_new_address = |(node, link): (NodeId, Connection)| {
             let latest = canonical(self.directory.observed_addresses(&node).first().copied()?);
-            (latest != canonical(link.remote_address())).then_some((link, latest))
+            (latest != canonical(link.peer_address())).then_some((link, latest))
         };
         (all.into_iter().filter_map(with_new_address).collect(), ids)
     }
@@ -328,7 +329,7 @@ impl Links {
             let outcome = race(&endpoint, &directory.addresses(&node), &node, alpn).await;
             slot.send_replace(match outcome {
                 Ok((link, role)) => {
-                    directory.record(&node, role, link.remote_address());
+                    directory.record(&node, role, link.peer_address());
                     Slot::Up(link)
                 }
                 Err(error) => Slot::Down { since: Instant::now(), directory_version, error },
@@ -370,7 +371,7 @@ async fn race(
                 // QUIC fixes the windows of streams in the handshake, so they take a new link.
                 if alpn == Alpn::Peer
                     && connection.rtt() >= LONG_ROUND_TRIP
-                    && let Ok(long) = endpoint.connect_long(connection.remote_address(), node).await
+                    && let Ok(long) = endpoint.connect_long(connection.peer_address(), node).await
                 {
                     return Ok((long.connection, peer.role));
                 }

@@ -14,6 +14,16 @@ impl Port {
     /// # Errors
     /// When the port is in use.
     pub fn bind(addr: SocketAddr) -> Result<Port, EndpointError> {
-        transport::socket(addr).map(Port).map_err(|source| EndpointError::Bind { addr, source })
+        let socket = match transport::socket(addr) {
+            // The kernel has no IPv6.
+            Err(error)
+                if error.raw_os_error() == Some(libc::EAFNOSUPPORT)
+                    && addr.ip().is_unspecified() =>
+            {
+                transport::socket((std::net::Ipv4Addr::UNSPECIFIED, addr.port()).into())
+            }
+            socket => socket,
+        };
+        socket.map(Port).map_err(|source| EndpointError::Bind { addr, source })
     }
 }

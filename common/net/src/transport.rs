@@ -5,6 +5,7 @@
 //! after its peer is authenticated.
 
 use super::endpoint::{Alpn, EndpointOptions};
+use crate::PeerAddress;
 use bramble_protocol::heartbeat::Heartbeat;
 use quinn::{
     ConnectionId, ConnectionIdGenerator, EndpointConfig, IdleTimeout, MtuDiscoveryConfig,
@@ -83,7 +84,7 @@ impl Path {
         if incoming.orig_dst_cid().starts_with(LONG_ID_PREFIX) {
             Self::Long
         } else {
-            Self::to(incoming.remote_address())
+            Self::to(incoming.peer_address())
         }
     }
 

@@ -8,6 +8,7 @@
 use bramble_core::level::{VersionMismatch, check_window};
 use bramble_core::model::NodeId;
 use bramble_net::CloseReason;
+use bramble_net::PeerAddress;
 use bramble_protocol::native::CloneView;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -145,7 +146,7 @@ impl Callers {
             others.iter().for_each(|stale| stale.close(1u32.into(), b"another process took over"));
             return self.others(node, incarnation, link).is_empty();
         };
-        let second = link.remote_address();
+        let second = link.peer_address();
         let detected = Clone { incarnation, first, second, at: Instant::now() };
         let before = self.clones.lock().insert(node.clone(), detected);
         if before.is_none_or(|before| before.incarnation != incarnation) {
@@ -164,11 +165,11 @@ impl Callers {
         callers.retain(|caller| caller.connection.close_reason().is_none());
         // A node uses a single port, so a process at the same address has replaced the previous
         // process.
-        let address = link.remote_address();
+        let address = link.peer_address();
         let is_other = |caller: &&Caller| {
             caller.incarnation != 0
                 && caller.incarnation != incarnation
-                && caller.connection.remote_address() != address
+                && caller.connection.peer_address() != address
         };
         let others: Vec<Connection> =
             callers.iter().filter(is_other).map(|caller| caller.connection.clone()).collect();
@@ -208,7 +209,7 @@ async fn responding_address(links: &[Connection]) -> Option<SocketAddr> {
     while Instant::now() < until {
         for (link, before) in links.iter().zip(&before) {
             if link.close_reason().is_none() && received(link) > *before {
-                return Some(link.remote_address());
+                return Some(link.peer_address());
             }
             // A failed send is treated like a missing response.
             let _ = link.send_datagram(Bytes::from_static(b"?"));

@@ -65,16 +65,22 @@ fn choose_address(
     let peer_ips: BTreeSet<IpAddr> = latest().map(|peer| peer.ip().to_canonical()).collect();
     let local = |ip: &IpAddr| all.iter().any(|local| local.ip == *ip) && !peer_ips.contains(ip);
     let previous_ip: Option<IpAddr> = previous.ip.parse().ok();
-    let previous = previous_ip.filter(local);
+    let has_ipv4 = all.iter().any(|local| local.ip.is_ipv4());
     // Each node votes for the source address that this node would use to reach it.
     let mut vote_counts: BTreeMap<IpAddr, u32> = BTreeMap::new();
     for peer in latest().take(ROUTE_LOOKUPS_MAX) {
         let ip = peer.ip().to_canonical();
         if let Some(from) = source_for(*peer).filter(local) {
             let on_link = all.iter().any(|local| local.ip == from && local.is_on_link(ip));
-            *vote_counts.entry(from).or_default() += if on_link { ON_LINK } else { 1 };
+            // A LAN's IPv6 often works before its DHCP, but tasks are reached only over IPv4.
+            if !(on_link && from.is_ipv6() && has_ipv4) {
+                *vote_counts.entry(from).or_default() += if on_link { ON_LINK } else { 1 };
+            }
         }
     }
+    let previous = previous_ip
+        .filter(local)
+        .filter(|ip| ip.is_ipv4() || !has_ipv4 || vote_counts.contains_key(ip));
     let max_votes = vote_counts.values().max().copied().unwrap_or_default();
     let has_most_votes =
         |ip: &IpAddr| vote_counts.is_empty() || vote_counts.get(ip) == Some(&max_votes);
@@ -185,6 +191,27 @@ mod tests {
     }
 
     #[test]
+    fn ipv6_is_advertised_only_without_ipv4_or_to_other_networks() {
+        let local = |ip: &str, mask: &str| LocalAddress {
+            ip: ip.parse().unwrap(),
+            mask: mask.parse().unwrap(),
+        };
+        let all = [local("10.0.0.1", "255.255.255.0"), local("fd00::1", "ffff:ffff::")];
+        let source_for = |peer: SocketAddr| {
+            Some(if peer.is_ipv4() { "10.0.0.1" } else { "fd00::1" }.parse().unwrap())
+        };
+        let previous = AdvertisedAddress { host: "fd00::1".into(), ip: "fd00::1".into() };
+        for (own, peer, expected) in [
+            (&all[..], "[fd00::2]:1", 0),
+            (&all[1..], "[fd00::2]:1", 1),
+            (&all[..], "[fd01::2]:1", 1),
+        ] {
+            let chosen = choose_address(own, &[vec![peer.parse().unwrap()]], &previous, source_for);
+            assert_eq!(chosen, Some(all[expected].ip), "{own:?} {peer}");
+        }
+    }
+
+    #[test]
     fn prefers_the_network_shared_with_other_nodes() {
         let local = |ip: &str| LocalAddress {
             ip: ip.parse().unwrap(),
@@ -228,7 +255,7 @@ mod tests {
         let local = addresses();
         let stale = AdvertisedAddress { host: "192.0.2.77".into(), ip: "192.0.2.77".into() };
         assert_eq!(advertised_address(None, &[], &stale) == stale, local.is_empty());
-        for ip in local.into_iter().map(|local| local.ip) {
+        for ip in local.into_iter().map(|local| local.ip).filter(IpAddr::is_ipv4) {
             let previous = AdvertisedAddress { host: ip.to_string(), ip: ip.to_string() };
             assert_eq!(advertised_address(None, &[], &previous), previous);
         }

@@ -4,6 +4,7 @@ use super::{
     Alpn, CLOSE_BUSY, CLOSE_NO_CERTIFICATE, CLOSE_ROLE, EndpointError, HANDSHAKE_TIMEOUT, Link,
     authenticated_peer,
 };
+use crate::PeerAddress;
 use crate::transport::{self, Path};
 use quinn::{ConnectionError, VarInt};
 use std::net::SocketAddr;
@@ -39,7 +40,7 @@ pub(super) async fn accept_loop(
         }
         let (ready, joins) = (ready.clone(), joins.clone());
         let last_caller = last_caller.clone();
-        let addr = incoming.remote_address();
+        let addr = incoming.peer_address();
         let path = Path::of(&incoming);
         let config = server_configs.borrow().as_ref().and_then(|configs| configs.of(path));
         let (connecting, path) = match config {

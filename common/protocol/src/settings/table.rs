@@ -49,7 +49,7 @@ settings! {
         /// The `HOST:PORT` of an existing node, for networks without multicast. Requires `token`.
         JOIN = "join", "", Node, Value("HOST:PORT") => optional -> Option<String>;
         /// The UDP listen address for cluster traffic.
-        QUIC = "quic", "0.0.0.0:7443", Node, Value("ADDR") => address -> SocketAddr;
+        QUIC = "quic", "[::]:7443", Node, Value("ADDR") => address -> SocketAddr;
         /// The directory for the Raft log, keys, images, volumes and task output.
         DATA_DIR = "data-dir", "/var/lib/bramble", Location, Value("DIR") => text -> String;
         /// The directory for the local socket and the runtime state of tasks. It is cleared on reboot.

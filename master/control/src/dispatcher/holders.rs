@@ -3,6 +3,7 @@
 use super::Dispatcher;
 use super::restriction::AgentRights;
 use bramble_core::model::{AgentId, NodeId};
+use bramble_net::PeerAddress;
 use bramble_protocol::message::NodeObservation;
 use std::net::SocketAddr;
 
@@ -43,7 +44,7 @@ pub(super) fn addresses(
     let observed_address = |agent_id: &AgentId| {
         let sessions = dispatcher.sessions();
         let connection = sessions.get(agent_id).and_then(|session| session.link.connection());
-        connection.map(|connection| canonical(connection.remote_address()))
+        connection.map(|connection| canonical(connection.peer_address()))
     };
     let requester_is_local =
         observed_address(requester).is_some_and(|address| address.ip().is_loopback());

@@ -8,6 +8,7 @@ use super::updates::{GatewayKind, Updates};
 use super::{DispatchError, Dispatcher, lease, registration, table_sender, unconfirmed};
 use bramble_core::model::{Agent, AgentId, DiskStamp, NodeId};
 use bramble_net as frame;
+use bramble_net::PeerAddress;
 use bramble_protocol::journal::{Activity, NodeStart, Record};
 use bramble_protocol::message::{TableDigest, ToAgent, ToMaster};
 use std::net::IpAddr;
@@ -77,7 +78,7 @@ pub(super) async fn open<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
         return Err(DispatchError::Version(mismatch));
     }
     dispatcher.refused.forget(agent_id);
-    let seen_at = agent_link.connection().map(|connection| connection.remote_address().ip());
+    let seen_at = agent_link.connection().map(|connection| connection.peer_address().ip());
     if dispatcher.is_restricted(agent_id) {
         opened.hello.disk = None;
     }
@@ -114,7 +115,7 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     let advertised_ip = agent.reach.ip.parse::<IpAddr>().ok();
     if let Some(tunnel) = &mut agent.tunnel {
         let seen =
-            link.connection().map(|connection| connection.remote_address().ip().to_canonical());
+            link.connection().map(|connection| connection.peer_address().ip().to_canonical());
         let is_routable = |ip: &IpAddr| match ip {
             IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
             IpAddr::V6(ip) => !ip.is_loopback() && !ip.is_unicast_link_local(),

@@ -5,6 +5,7 @@ use super::{Relayed, RelayingAgent};
 use crate::store::Store;
 use bramble_core::model::NodeRole;
 use bramble_net::Link;
+use bramble_net::PeerAddress;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
@@ -27,7 +28,7 @@ pub async fn serve_forwarded(link: Link, store: Arc<Store>, relayed: mpsc::Sende
         let Ok((send, receive)) = streams else { return };
         let agent = (role == NodeRole::Agent || !peer.is_master()).then(|| RelayingAgent {
             id: node.agent(),
-            address: link.connection.remote_address(),
+            address: link.connection.peer_address(),
             is_restricted: peer.is_restricted
                 || store.read(|state| state.is_unconfirmed(&node.agent())),
         });

@@ -7,6 +7,7 @@
 use crate::consensus::Consensus;
 use crate::store::Store;
 use bramble_core::model::NodeId;
+use bramble_net::PeerAddress;
 use bramble_net::{CloseReason, Link, issued_by};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -57,7 +58,7 @@ impl MemberLinks {
     /// know yet that the node has been readmitted.
     fn reject_removed(&self, link: &Link, node_id: &NodeId) {
         if self.log_limiter.should_log(node_id, Instant::now()) {
-            let address = link.connection.remote_address();
+            let address = link.connection.peer_address();
             tracing::warn!(%node_id, %address, "rejected connection from a removed node");
         }
         if self.consensus.is_leader() {

@@ -13,6 +13,7 @@ use crate::vault::Vault;
 use bramble_core::command::Command;
 use bramble_core::level::LEVEL;
 use bramble_core::model::{NodeId, NodeRole};
+use bramble_net::PeerAddress;
 use bramble_net::{CloseReason, Directory, FrameError, Link, read_frame, write_frame};
 use bramble_protocol::codec::CodecError;
 use bramble_protocol::secret::Secret;
@@ -117,7 +118,7 @@ impl PeerServer {
         }
         CloseReason::reject_unconfirmed(&link.connection);
         if peer.role != NodeRole::Agent {
-            self.directory.record(&peer.node_id, peer.role, link.connection.remote_address());
+            self.directory.record(&peer.node_id, peer.role, link.connection.peer_address());
             let compared = self.consensus.compare_with_unknown(&peer.node_id);
             _ = tokio::time::timeout(COMPARISON_TIMEOUT, compared).await;
         }
