@@ -1,4 +1,4 @@
-"""A node without a clock boots, and later reaches its own NTP server through a route from DHCP."""
+"""Nodes without a clock take the date from NTP, from another node's battery clock, and from a user."""
 
 import datetime
 import json
@@ -10,9 +10,13 @@ import workload
 from lan import ROUTER, SERVERS, Lan
 from nodes import Node, flash, x86
 from steps import attempt, fetch, step, until
+from steps import run as execute
 
 UNSET, FUTURE = "1970-01-02T00:00:00", "2040-06-01T12:00:00"
 TOLERANCE_SECONDS = 60
+# The command's own start takes a moment too.
+ERROR_SECONDS_MAX = 3
+DAY_SECONDS = 86_400
 
 
 def run(work: pathlib.Path) -> None:
@@ -41,6 +45,60 @@ def run(work: pathlib.Path) -> None:
     synchronize(lan, node, client)
     assert "power cut" in client("events", "--since", str(cut_at), "--until", str(int(time.time())))
     node.cut_power()
+    lan.ntp_enabled = False
+    keep_time_offline(lan)
+
+
+def keep_time_offline(lan: Lan) -> None:
+    """Only the agent has a battery clock. The master has two network cards."""
+    execute(release.bramble(), "cluster", "new", "site", "--out", lan.work)
+    nodes = {}
+    for name, role, clock in (("n1", "auto", UNSET), ("n2", "agent", "utc")):
+        disk = flash(lan, release.bramble_image(), release.artifact("x86.img.xz"), name, "--cluster", "site",
+                     "--keys", lan.work, "--role", role, "--open-api")
+        nodes[name] = Node(lan, disk, [*x86(256), "-rtc", f"base={clock}"])
+    master, spare = nodes["n1"], lan.port()
+    master.command += ["-netdev", spare.options()[0].replace("id=n", "id=spare"),
+                       "-device", spare.options()[1].replace("netdev=n", "netdev=spare")]
+    for node in nodes.values():
+        node.power_on()
+    master.wait_for_open_api()
+    master.wait_for_console("corrected by the cluster")
+    check_clock(master, "date +%s", 0)
+    step("the master has taken the date of the agent's battery clock")
+
+    client = workload.Client(release.bramble(), "--url", master.vm.url)
+    tomorrow = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=1)
+    client("os", "time", "set", tomorrow.isoformat(timespec="milliseconds"))
+    for node in nodes.values():
+        check_clock(node, "date +%s", DAY_SECONDS)
+        check_clock(node, "cat /sys/class/rtc/rtc0/since_epoch", DAY_SECONDS)
+    step("a user has set all clocks, with the battery clocks")
+
+    # Each run of QEMU starts with the real-time clock of its options.
+    for node in nodes.values():
+        node.cut_power()
+        node.power_on()
+    master.wait_for_console("corrected by the cluster")
+    for node in nodes.values():
+        check_clock(node, "date +%s", 0)
+    step("after a power cut, the battery clock outranks the saved times")
+
+    address = until("the second lease", spare.address)
+    routes = f"ip route get {ROUTER}"
+    assert " eth0 " in master.ssh(routes)
+    master.order("set_link", name="n", up=False)
+    command = [word.replace(master.address, address) for word in master.ssh_command(routes)]
+    until("the second card's route", lambda: attempt(*command).stdout, lambda text: " eth1 " in text)
+    step("the second network card takes over from a pulled cable")
+    for node in nodes.values():
+        node.cut_power()
+
+
+def check_clock(node: Node, command: str, offset_seconds: int) -> None:
+    earliest = time.time()
+    shown = int(node.ssh(command)) - offset_seconds
+    assert earliest - ERROR_SECONDS_MAX <= shown <= time.time() + ERROR_SECONDS_MAX, (shown, earliest)
 
 
 def is_current(timestamp: str) -> bool:

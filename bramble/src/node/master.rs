@@ -38,6 +38,7 @@ use bramble_master_api::log_levels::LogLevels;
 use bramble_master_api::{
     self as api, Api, ApiConfig, ControlPlane, Listeners, LocalStateSource, ServeError,
 };
+use bramble_net::PeerAddress;
 use bramble_net::{Alpn, Endpoint, Link, Links, serve_join};
 use bramble_protocol::journal::{Activity, NodeStart, Record};
 use parking_lot::Mutex;
@@ -343,6 +344,11 @@ impl Master {
             async move { notifier.report_alerts(&journal, || reporter.alerts_to_report()).await };
         let deliveries = stop.clone().run_until_cancelled_owned(deliveries);
         tasks.push(tokio::spawn(async { deliveries.await.unwrap_or_default() }));
+        let timekeeper = api.clone();
+        let dates = stop
+            .clone()
+            .run_until_cancelled_owned(async move { timekeeper.distribute_date().await });
+        tasks.push(tokio::spawn(async { dates.await.unwrap_or_default() }));
         let api = api::serve(api, config.api, config.listeners, relayed, stop.clone());
         let api = tokio::spawn(api);
         let running = Mutex::new(Some(Running { api, tasks }));
@@ -371,7 +377,7 @@ impl Master {
             return false;
         }
         self.callers.register(&peer.node_id, &link.connection);
-        let address = link.connection.remote_address();
+        let address = link.connection.peer_address();
         self.peer_server.directory.record(&peer.node_id, peer.role, address);
         true
     }

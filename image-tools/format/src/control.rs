@@ -32,6 +32,10 @@ pub enum Request {
     Log {
         saved: bool,
     },
+    /// Read the clock, after a change if there is one.
+    Clock {
+        change: Option<DateChange>,
+    },
     Disks,
     /// Put a disk to use. `id` is that of its [`Disk`].
     UseDisk {
@@ -44,6 +48,24 @@ pub enum Request {
     Unmount {
         name: String,
     },
+}
+
+/// A date in milliseconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DateChange {
+    /// From the leader. A node with a better source ignores it.
+    Follow(u64),
+    /// From an administrator.
+    Set(u64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Clock {
+    pub unix_ms: u64,
+    pub is_synchronized: bool,
+    /// See [`crate::layout::RESTORED_CLOCK`].
+    pub is_restored: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +111,7 @@ pub enum Reply {
     Slots(Slots),
     Log(String),
     Disks(Disks),
+    Clock(Clock),
     /// The request was rejected for this reason. Nothing was changed unless the message says so.
     Refused(String),
 }

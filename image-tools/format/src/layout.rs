@@ -70,6 +70,8 @@ pub const HOST_DIR: &str = "host-directories";
 /// PID 1's state, in [`SYSTEM_DATA_DIR`].
 pub const NODE_DIR: &str = "node";
 
+/// Exists while the clock rests on a saved time or on another node, and is thus no evidence of the date.
+pub const RESTORED_CLOCK: &str = "/run/bramble-clock-restored";
 /// PID 1's root-only control socket.
 pub const SOCKET: &str = "/run/bramble-init.sock";
 

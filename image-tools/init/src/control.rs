@@ -61,6 +61,8 @@ pub fn listen(wake: io::PipeWriter) -> io::Result<Receiver<PendingRequest>> {
 
 fn serve(stream: &UnixStream, sender: &SyncSender<PendingRequest>, wake: &io::PipeWriter) {
     let response = match read(stream) {
+        // The main loop may be waiting for a disk, and the date would be stale by then.
+        Ok(Request::Clock { change }) => crate::clock::handle(change),
         Ok(request) => {
             let (reply, response) = channel();
             let sent = sender.send(PendingRequest { request, reply }).is_ok();

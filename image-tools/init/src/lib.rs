@@ -29,6 +29,7 @@ mod self_update;
 mod service;
 mod settings;
 mod slots;
+mod sntp;
 mod ssh;
 mod stage1;
 mod status;

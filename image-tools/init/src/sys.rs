@@ -239,13 +239,31 @@ pub fn catch_ctrl_alt_del() {
 }
 
 /// Sets the wall clock.
-pub fn set_clock(seconds: i64, micros: i64) -> io::Result<()> {
+pub fn set_clock(since_epoch: std::time::Duration) -> io::Result<()> {
     // SAFETY: all-zero is a valid timeval.
     let mut time: libc::timeval = unsafe { std::mem::zeroed() };
-    time.tv_sec = seconds as _;
-    time.tv_usec = micros as _;
+    time.tv_sec = since_epoch.as_secs() as _;
+    time.tv_usec = since_epoch.subsec_micros() as _;
     // SAFETY: the kernel reads one timeval.
     checked(unsafe { libc::settimeofday(&raw const time, std::ptr::null()) }).map(|_| ())
+}
+
+/// Sets a real-time clock, which keeps UTC.
+pub fn set_real_time_clock(
+    device: &std::path::Path,
+    since_epoch: std::time::Duration,
+) -> io::Result<()> {
+    const RTC_SET_TIME: u32 = 0x4024_700a;
+    let (device, seconds) = (std::fs::File::open(device)?, since_epoch.as_secs() as _);
+    // SAFETY: all-zero is a valid tm.
+    let mut time: libc::tm = unsafe { std::mem::zeroed() };
+    // SAFETY: both pointers are valid during the call.
+    if unsafe { libc::gmtime_r(&raw const seconds, &raw mut time) }.is_null() {
+        return Err(io::ErrorKind::InvalidInput.into());
+    }
+    // SAFETY: the kernel reads an rtc_time, which has the layout of the first nine fields of a tm.
+    checked(unsafe { libc::ioctl(device.as_raw_fd(), RTC_SET_TIME as _, &raw const time) })
+        .map(|_| ())
 }
 
 /// Sets the clock's maximum error to half a second, so that masters prefer this clock to unsynchronized ones.

@@ -1,17 +1,14 @@
-//! Limits the kernel's unwritten data on hosts where it would delay syncs for many seconds.
+//! Limits the kernel's unwritten data on hosts with little memory. The agent limits that of a slow disk.
 
 use super::console::log;
-use super::disk::Disk;
 use bramble_image_format::sysctl::{DIRTY_LIMITS, VM_DIR};
 use std::fs;
 
 /// A host with at most this much memory cannot spare it for unwritten data, whatever its disk.
 const SMALL_MEMORY_KIB: u64 = 1 << 20;
 
-pub fn limit(disk: &Disk) {
-    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let removable = read(&format!("/sys/class/block/{}/removable", disk.name()));
-    if !needs_limit(disk.name(), &removable, &read("/proc/meminfo")) {
+pub fn limit() {
+    if !needs_limit(&fs::read_to_string("/proc/meminfo").unwrap_or_default()) {
         return;
     }
     for (name, bytes) in DIRTY_LIMITS {
@@ -21,12 +18,10 @@ pub fn limit(disk: &Disk) {
     }
 }
 
-fn needs_limit(disk: &str, removable: &str, meminfo: &str) -> bool {
+fn needs_limit(meminfo: &str) -> bool {
     let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
     let kib = total.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
-    disk.starts_with("mmcblk")
-        || removable.trim() == "1"
-        || kib.is_some_and(|kib| kib <= SMALL_MEMORY_KIB)
+    kib.is_some_and(|kib| kib <= SMALL_MEMORY_KIB)
 }
 
 #[cfg(test)]
@@ -34,11 +29,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_fixed_disk_on_a_large_host_keeps_the_default() {
-        let (small, large) = ("MemTotal:  480000 kB\n", "MemTotal: 3900000 kB\n");
-        assert!(needs_limit("mmcblk0", "0\n", large));
-        assert!(needs_limit("sda", "1\n", large));
-        assert!(needs_limit("vda", "0\n", small));
-        assert!(!needs_limit("nvme0n1", "0\n", large));
+    fn only_a_small_host_is_limited() {
+        assert!(needs_limit("MemTotal:  480000 kB\n"));
+        assert!(!needs_limit("MemTotal: 3900000 kB\n"));
     }
 }

@@ -152,6 +152,7 @@ handlers! {
     GetAgent => |call, op, _| native::agent(call, &op.agent),
     ChangeAgent => |call, op, content| native::change_agent(call, &op.agent, content.body).await,
     ListOs => |call, _, _| native::os::list(call).await,
+    SetDate => |call, _, content| native::dates::set(call, content.body).await,
     ShutDownAllNodes => |call, _, _| native::os::shut_down_all(call).await,
     ListMasters => |call, _, _| native::masters(call),
     ReplaceNode => |call, op, content| native::replace_node(call, content.body, &op).await,

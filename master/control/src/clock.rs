@@ -68,8 +68,8 @@ enum Role {
 struct Inner {
     time: RunningTime,
     role: Role,
-    /// The wall clocks of the other masters, and whether each is synchronized.
-    peers: BTreeMap<NodeId, (RunningTime, bool)>,
+    /// The wall clocks of the other masters, each with its last report.
+    peers: BTreeMap<NodeId, (RunningTime, ClockReading)>,
     leader_date: Option<RunningTime>,
 }
 
@@ -81,8 +81,8 @@ impl Inner {
     }
 
     fn peer_clocks(&self) -> impl Iterator<Item = (&NodeId, ClockReading)> {
-        self.peers.iter().filter_map(|(id, &(time, is_synchronized))| {
-            Some((id, ClockReading { time: time.if_recent()?, is_synchronized }))
+        self.peers.iter().filter_map(|(id, &(time, reported))| {
+            Some((id, ClockReading { time: time.if_recent()?, ..reported }))
         })
     }
 
@@ -140,7 +140,11 @@ impl ClusterClock {
         }
     }
 
-    pub(crate) fn estimate(&self) -> DateEstimate {
+    pub fn is_leader(&self) -> bool {
+        self.inner.lock().role == Role::Leader
+    }
+
+    pub fn estimate(&self) -> DateEstimate {
         self.inner.lock().estimate(self.wall.read())
     }
 
@@ -161,7 +165,7 @@ impl ClusterClock {
 
     pub fn receive(&self, sender: &NodeId, ClockReport { wall, of_leader }: ClockReport) {
         let mut inner = self.inner.lock();
-        let clock = (RunningTime::starting_at(wall.time), wall.is_synchronized);
+        let clock = (RunningTime::starting_at(wall.time), wall);
         if inner.peers.insert(sender.clone(), clock).is_none() {
             inner.peers.retain(|_, (time, _)| time.if_recent().is_some());
         }

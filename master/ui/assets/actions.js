@@ -49,7 +49,8 @@ export async function perform(button, alwaysAsks = false) {
   const question = { title, text, label, isDestructive: destructive !== undefined };
   if (button.ariaBusy || ((text || alwaysAsks) && !(await confirm(question)))) return;
   button.ariaBusy = 'true';
-  const { failure } = await actAndLeave(button, title, method, path, body);
+  const dated = body?.replace('"date":"{now}"', `"date":"${new Date().toISOString()}"`);
+  const { failure } = await actAndLeave(button, title, method, path, dated);
   button.ariaBusy = null;
   if (failure) showFailure(title, failure);
 }

@@ -300,6 +300,8 @@ fn control(t: Language, state: &State, operation: &Operation) -> Option<Control>
             Control::page(t.prune_images(), "/ui/images").action(op::PruneImages::new(), none)
         }
         O::ListRegistries => settings(t.registries()),
+        O::SetDate => Control::page(t.set_date(), "/ui/machines")
+            .action(op::SetDate::new(), json!({"date": "{now}"})),
         O::TestNotification => {
             settings(t.test_notifications()).action(op::TestNotifications::new(), none)
         }

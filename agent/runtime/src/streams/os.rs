@@ -3,7 +3,11 @@
 
 use super::StreamError;
 use super::images::{CountingReader, PROGRESS_INTERVAL};
-use bramble_image_format::control::{Disk, Disks, Purpose, REPLY_BYTES_MAX, Reply, Request, Slots};
+use bramble_core::date::ClockReading;
+use bramble_core::model::Time;
+use bramble_image_format::control::{
+    Clock, DateChange, Disk, Disks, Purpose, REPLY_BYTES_MAX, Reply, Request, Slots,
+};
 use bramble_image_format::layout::{SOCKET, UPDATE_DIR};
 use bramble_net::{Link, RecvStream, SendStream, quic_stream, read_frame_within, write_frame};
 use bramble_protocol::message::{
@@ -83,17 +87,37 @@ impl InitClient {
                 Request::UseDisk { disk, id, purpose, erase }
             }
             OsRequest::Unmount { name } => Request::Unmount { name },
+            OsRequest::ReadClock => Request::Clock { change: None },
+            OsRequest::FollowDate(date) => {
+                Request::Clock { change: Some(DateChange::Follow(date.0)) }
+            }
+            OsRequest::SetDate(date) => Request::Clock { change: Some(DateChange::Set(date.0)) },
         };
-        let is_quick = matches!(request, Request::Slots | Request::Try { .. } | Request::Confirm);
+        let is_quick = matches!(
+            request,
+            Request::Slots | Request::Try { .. } | Request::Confirm | Request::Clock { .. }
+        );
         match self.call(&request, if is_quick { REQUEST_TIMEOUT } else { WRITE_TIMEOUT }).await {
             Ok(Reply::Log(text)) => OsReply::Log(text),
             Ok(Reply::Disks(Disks { disks, warnings })) => OsReply::Disks(OsDisks {
                 disks: disks.into_iter().map(to_os_disk).collect(),
                 warnings,
             }),
+            Ok(Reply::Clock(Clock { unix_ms, is_synchronized, is_restored })) => {
+                OsReply::Clock(ClockReading { time: Time(unix_ms), is_synchronized, is_restored })
+            }
             Ok(Reply::Done) => OsReply::Done,
             Ok(Reply::Slots(slots)) => OsReply::Slots(to_os_slots(slots)),
             Ok(Reply::Refused(reason)) => OsReply::Refused(reason),
+            Err(error)
+                if error.kind() == io::ErrorKind::NotFound
+                    && matches!(request, Request::Clock { .. }) =>
+            {
+                OsReply::Refused(
+                    "it runs no node image. Set its clock there, for example with `timedatectl`"
+                        .into(),
+                )
+            }
             Err(error) => OsReply::Refused(describe_error(&error)),
         }
     }

@@ -13,8 +13,9 @@ use crate::commands::args::GlobalArgs;
 use crate::output::{note, print, print_json};
 use crate::table::Table;
 use anyhow::Result;
+use bramble_core::model::Time;
 use bramble_protocol::message::DiskUse;
-use bramble_protocol::native::OsView;
+use bramble_protocol::native::{NewDate, OsView};
 use bramble_protocol::operations as op;
 use clap::{Args, Subcommand};
 
@@ -68,6 +69,9 @@ enum OsCommand {
         #[arg(long)]
         force: bool,
     },
+    /// Manage the date of a cluster without NTP
+    #[command(subcommand)]
+    Time(TimeCommand),
     /// List a node's disks
     Disks {
         /// Node name or ID
@@ -102,6 +106,17 @@ enum OsCommand {
     },
 }
 
+#[derive(Subcommand, Debug)]
+enum TimeCommand {
+    /// Set the clocks of all node images to this computer's time
+    ///
+    /// Battery clocks are set too. A node that has NTP keeps its time.
+    Set {
+        /// Use this time instead, such as 2027-03-01T14:30:00+01:00
+        date: Option<String>,
+    },
+}
+
 pub async fn run(client: &Client, global: &GlobalArgs, args: OsArgs) -> Result<u8> {
     match args.command {
         OsCommand::Status => status(client, global).await,
@@ -127,7 +142,19 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: OsArgs) -> Result<u
                 .print_or_parse(client.call(op::ShutDownNode::new(&node).force(force)).await?)?;
             report(view, "is shutting down")
         }
-        OsCommand::Shutdown { node: None, .. } => shut_down_all(client, global).await,
+        OsCommand::Shutdown { node: None, .. } => {
+            let views = client.call(op::ShutDownAllNodes::new()).await?.parse()?;
+            report_all(global, &views, "is shutting down", "was not shut down")
+        }
+        OsCommand::Time(TimeCommand::Set { date }) => {
+            let now = || {
+                let since_epoch = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+                Time(since_epoch.as_millis().try_into().unwrap_or_default()).to_timestamp()
+            };
+            let date = NewDate { date: date.unwrap_or_else(now) };
+            let views = client.send(op::SetDate::new(), &date).await?.parse()?;
+            report_all(global, &views, &format!("has the date {}", date.date), "has kept its date")
+        }
         OsCommand::Disks { node } => disks::list(client, global, &node).await,
         OsCommand::MoveData(disk) => {
             disks::put_to_use(client, global, disk, (DiskUse::Data, String::new(), true)).await
@@ -151,15 +178,15 @@ fn report(view: Option<OsView>, outcome: &str) -> Result<u8> {
     view.map_or(Ok(()), |view| print(&format!("{} {outcome}\n", view.host))).map(|()| 0)
 }
 
-async fn shut_down_all(client: &Client, global: &GlobalArgs) -> Result<u8> {
-    let views = client.call(op::ShutDownAllNodes::new()).await?.parse()?;
+/// A view with a message stands for a failure.
+fn report_all(global: &GlobalArgs, views: &[OsView], success: &str, failure: &str) -> Result<u8> {
     if global.json {
         print_json(&serde_json::json!(views))?;
     }
     for view in views.iter().filter(|_| !global.json) {
         match &view.message {
-            Some(reason) => note!("{} was not shut down: {reason}", view.host),
-            None => print(&format!("{} is shutting down\n", view.host))?,
+            Some(reason) => note!("{} {failure}: {reason}", view.host),
+            None => print(&format!("{} {success}\n", view.host))?,
         }
     }
     Ok(if views.iter().any(|view| view.message.is_some()) { EXIT_REFUSED } else { 0 })

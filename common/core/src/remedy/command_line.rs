@@ -149,6 +149,7 @@ impl Operation {
             Self::ListMiddlewares => new("middleware ls"),
             Self::RemoveFramework => new("framework rm NAME"),
             Self::TestNotification => new("notification test"),
+            Self::SetDate => new("os time set"),
 
             Self::Login { url } => new("login").arg(url),
             Self::DiscoverAndLogIn => new("login"),

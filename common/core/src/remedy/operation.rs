@@ -251,6 +251,7 @@ pub enum Operation {
     ListMiddlewares,
     RemoveFramework,
     TestNotification,
+    SetDate,
 
     Login {
         url: String,

@@ -1,5 +1,7 @@
 //! Requests about the OS and the disks of a node that runs from a node image.
 
+use bramble_core::date::ClockReading;
+use bramble_core::model::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +35,11 @@ pub enum OsRequest {
     Unmount {
         name: String,
     },
+    ReadClock,
+    /// Sets the clock to the cluster's date, unless the node has a better source.
+    FollowDate(Time),
+    /// Sets the clock for an administrator.
+    SetDate(Time),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +48,7 @@ pub enum OsReply {
     Slots(OsSlots),
     Log(String),
     Disks(OsDisks),
+    Clock(ClockReading),
     /// The request was rejected for this reason.
     Refused(String),
 }

@@ -121,6 +121,14 @@ pub struct JoinTokenRequest {
     pub ttl: Option<String>,
 }
 
+/// The body of `PUT /v1/bramble/os/time`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewDate {
+    /// An RFC 3339 timestamp.
+    pub date: String,
+}
+
 /// One item of `GET /v1/bramble/os`: the system image that a node runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

@@ -392,6 +392,10 @@ operations! {
         /// List the OS image status of all nodes
         GET ListOs: View Stream => 200 Vec<OsView>;
     }
+    "/v1/bramble/os/time" () Leader {
+        /// Set the clocks of all nodes that run from an OS image
+        PUT SetDate: Admin, NewDate => 200 Vec<OsView>;
+    }
     "/v1/bramble/os/shutdown" () Leader {
         /// Power off all nodes that run from an OS image
         POST ShutDownAllNodes: Admin => 200 Vec<OsView>;

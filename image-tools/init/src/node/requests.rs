@@ -51,6 +51,7 @@ impl Node {
                 self.shut_down_in(RESPONSE_DELAY, ShutdownMode::Poweroff);
                 Reply::Done
             }
+            Request::Clock { change } => crate::clock::handle(change),
             Request::Log { saved: true } => Reply::Log(journal::saved()),
             Request::Log { saved: false } => Reply::Log(journal::current()),
             // The release in the other slot may not know the change that the next boot must complete.

@@ -54,7 +54,7 @@ impl Node {
         let signals = take_signals()?;
         sys::catch_ctrl_alt_del();
         tree::mount_all();
-        crate::writeback::limit(&disk);
+        crate::writeback::limit();
         bramble::read_ahead();
         let slots = Slots::open(disk, slot);
         let mut warnings = Vec::new();
@@ -67,6 +67,7 @@ impl Node {
         let mut modules = Modules::open();
         modules.coldplug();
         devices::create_static_nodes(&modules.device_names());
+        clock::restore();
         let settings = Settings::read();
         let hostname = name(&settings, &mut warnings);
         tree::trust(&settings.config.ca_certificates);

@@ -5,6 +5,7 @@ pub(super) mod app_logs;
 pub(super) mod backups;
 mod binds;
 mod certificates;
+pub(crate) mod dates;
 mod deployments;
 mod drain;
 pub(super) mod events;

@@ -5,6 +5,7 @@
 
 use super::agents::find;
 use super::{images, open, parse, query_agent};
+use crate::Api;
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::transport::response::Typed;
@@ -31,11 +32,16 @@ pub(crate) async fn list(call: &RequestContext) -> Result<Vec<OsView>, ApiError>
     Ok(all_views(call).await)
 }
 
-async fn all_views(call: &RequestContext) -> Vec<OsView> {
-    let nodes: Vec<OsView> = call.api().store.read(|state| {
+/// Returns a view without slots for each node.
+pub(super) fn all_nodes(api: &Api) -> Vec<OsView> {
+    api.store.read(|state| {
         let agents = state.agents.values().map(|agent| view(&agent.id, &agent.name, false));
         agents.chain(masters_only(state)).collect()
-    });
+    })
+}
+
+async fn all_views(call: &RequestContext) -> Vec<OsView> {
+    let nodes = all_nodes(call.api());
     let views = join_all(nodes.into_iter().map(|view| async move {
         match slots(call, &AgentId::new(view.agent_id.as_str())).await {
             Ok(slots) => OsView { slots: Some(slots), ..view },
@@ -138,7 +144,8 @@ pub(crate) async fn shut_down_all(call: &RequestContext) -> Result<Vec<OsView>, 
         if view.slots.is_none() {
             return view;
         }
-        let sent = ask(call, &AgentId::new(view.agent_id.as_str()), OsRequest::ShutDown).await;
+        let sent =
+            ask(call.api(), &AgentId::new(view.agent_id.as_str()), OsRequest::ShutDown).await;
         OsView { message: sent.err().map(|error| error.to_string()), ..view }
     }));
     tracing::info!("shutting down all nodes");
@@ -159,7 +166,7 @@ pub(crate) async fn log(
     saved: bool,
 ) -> Result<String, ApiError> {
     let request = OsRequest::Log { saved };
-    match ask(call, &find_node(call, name)?.0, request).await? {
+    match ask(call.api(), &find_node(call, name)?.0, request).await? {
         OsReply::Log(text) => Ok(text),
         _ => Err(unexpected()),
     }
@@ -170,7 +177,7 @@ pub(crate) async fn get_disks(call: &RequestContext, name: &str) -> Result<OsDis
 }
 
 pub(crate) async fn disks(call: &RequestContext, id: &AgentId) -> Result<OsDisks, ApiError> {
-    match ask(call, id, OsRequest::Disks).await? {
+    match ask(call.api(), id, OsRequest::Disks).await? {
         OsReply::Disks(disks) => Ok(disks),
         _ => Err(unexpected()),
     }
@@ -210,13 +217,13 @@ fn check_restart(call: &RequestContext, id: &AgentId, force: bool) -> Result<(),
 
 async fn change(call: &RequestContext, id: &AgentId, request: OsRequest) -> Result<(), ApiError> {
     tracing::info!(agent_id = %id, ?request, "sending OS request to agent");
-    ask(call, id, request).await.map(drop)
+    ask(call.api(), id, request).await.map(drop)
 }
 
-async fn ask(call: &RequestContext, id: &AgentId, request: OsRequest) -> Result<OsReply, ApiError> {
+pub(super) async fn ask(api: &Api, id: &AgentId, request: OsRequest) -> Result<OsReply, ApiError> {
     let limit =
         if matches!(request, OsRequest::UseDisk { .. }) { FORMAT_TIMEOUT } else { READ_TIMEOUT };
-    let stream = open(call.api(), id, StreamRequest::Os(request)).await?;
+    let stream = open(api, id, StreamRequest::Os(request)).await?;
     let response = tokio::time::timeout(limit, stream.read_response()).await;
     match response.map_err(|_| ApiError::AgentTimeout)?.map_err(ApiError::Stream)? {
         OsReply::Refused(reason) => Err(ApiError::Node(reason)),

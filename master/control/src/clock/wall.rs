@@ -2,6 +2,7 @@
 
 use bramble_core::date::ClockReading;
 use bramble_core::model::Time;
+use bramble_image_format::layout::RESTORED_CLOCK;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -17,7 +18,11 @@ pub struct WallClock(Arc<dyn Fn() -> ClockReading + Send + Sync>);
 impl WallClock {
     /// Creates a clock that is not synchronized.
     pub fn new(read: impl Fn() -> Time + Send + Sync + 'static) -> Self {
-        Self(Arc::new(move || ClockReading { time: read(), is_synchronized: false }))
+        Self(Arc::new(move || ClockReading {
+            time: read(),
+            is_synchronized: false,
+            is_restored: false,
+        }))
     }
 
     pub fn read(&self) -> ClockReading {
@@ -49,10 +54,11 @@ fn read_host_clock() -> ClockReading {
         *OFFSET_S.get_or_init(|| std::env::var(OFFSET_VARIABLE).ok()?.trim().parse().ok());
     // This comes first, so that a time from before a step never counts as synchronized.
     let is_synchronized = offset_s.is_none() && is_synchronized();
+    let is_restored = std::path::Path::new(RESTORED_CLOCK).exists();
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let millis = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
     let time = Time(millis.saturating_add_signed(offset_s.unwrap_or(0).saturating_mul(1000)));
-    ClockReading { time, is_synchronized }
+    ClockReading { time, is_synchronized, is_restored }
 }
 
 /// Applies the test of `timedatectl`: without NTP, the kernel's estimate of the maximum error rises to 16 s.

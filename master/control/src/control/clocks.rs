@@ -7,7 +7,7 @@ use bramble_core::date::{
     CLOCK_TOLERANCE_MS, ClockReading, Confidence, DAY_MS, DateEstimate, EARLIEST_DATE,
 };
 use bramble_core::model::Time;
-use bramble_core::remedy::Remedy;
+use bramble_core::remedy::{Operation, Remedy};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -46,18 +46,29 @@ async fn follow_date(control: &Control) {
 fn is_plausible(DateEstimate { date, confidence }: DateEstimate, now: Time) -> bool {
     match confidence {
         Confidence::Confirmed => true,
-        Confidence::Unchecked => now < EARLIEST_DATE || date.since_ms(now) <= PLAUSIBLE_GAP_MAX_MS,
+        Confidence::Unchecked | Confidence::Restored => {
+            now < EARLIEST_DATE || date.since_ms(now) <= PLAUSIBLE_GAP_MAX_MS
+        }
         Confidence::Disputed | Confidence::Unset => false,
     }
 }
 
 fn alerts(control: &Control, date: Time) -> Vec<Alert> {
-    let remedy = "enable NTP on that node with `timedatectl set-ntp true`, or set network.ntp on a node image";
+    let remedy = |clock: ClockReading| {
+        let ntp = Remedy::outside(
+            "enable NTP on that node with `timedatectl set-ntp true`, or set network.ntp on a node image",
+        );
+        if clock.is_restored || clock.is_set() {
+            ntp.and_run("node images can also take your device's date", Operation::SetDate)
+        } else {
+            ntp
+        }
+    };
     let readings = control.store.clock().readings(&control.node_id).into_iter();
     let alerts = readings.filter_map(|(id, clock)| {
         let what = problem(clock, date)?;
         let node = control.store.read(|state| AlertSubject::node(state, &id.agent()));
-        Some(node.alert(AlertKind::Clock, what, Remedy::outside(remedy)))
+        Some(node.alert(AlertKind::Clock, what, remedy(clock)))
     });
     alerts.collect()
 }

@@ -35,6 +35,8 @@ texts! {
     os_actions: "Logs and power", "로그 및 전원", "日志和电源", "ログと電源";
     other_slot: "Other slot", "다른 슬롯", "另一个槽位", "もう一方のスロット";
     public_address: "Public address, if the masters are behind NAT", "공인 주소(마스터가 NAT 뒤에 있는 경우)", "公网地址（主节点位于 NAT 之后时）", "公開アドレス（マスターが NAT の内側にある場合）";
+    set_date: "Set date", "날짜 설정", "设置日期", "日付を設定";
+    confirm_set_date: "All node images without NTP take the date and time of this device.", "NTP가 없는 모든 노드 이미지가 이 기기의 날짜와 시간을 사용합니다.", "所有没有 NTP 的节点镜像将采用此设备的日期和时间。", "NTP のないすべてのノードイメージに、このデバイスの日時を設定します。";
     reboot: "Reboot", "재부팅", "重启", "再起動";
     rebooting_into_update: "The node reboots, and confirms the update once it has rejoined the cluster.", "노드가 재부팅하며 클러스터에 다시 참여하면 업데이트를 확정합니다.", "节点正在重启，重新加入集群后将确认此更新。", "ノードは再起動し、クラスターに再参加すると更新を確定します。";
     release_checksum: "Checksum", "체크섬", "校验和", "チェックサム";

@@ -98,8 +98,12 @@ pub(crate) fn view(context: &Context<'_>) -> View {
     let actions = html! {
         @if context.request.may(Role::View, "/") { (super::node_loss::what_if_button(t)) } @if context.request.may(Role::Admin, "/") {
         (opener("join", "button primary", t.add_node(), &Value::Null)) (join_dialog(context))
-        (menu(t.more_actions(), Action::new(t.shut_down_all(), op::ShutDownAllNodes::new())
-            .confirm("", t.confirm_shut_down_all()).destructive().item()))
+        (menu(t.more_actions(), html! {
+            (Action::new(t.set_date(), op::SetDate::new()).body(&serde_json::json!({"date": "{now}"}))
+                .confirm("", t.confirm_set_date()).item())
+            (Action::new(t.shut_down_all(), op::ShutDownAllNodes::new())
+                .confirm("", t.confirm_shut_down_all()).destructive().item())
+        }))
     } };
     View::new(
         t.nodes(),
@@ -165,7 +169,10 @@ pub(super) fn status(context: &Context<'_>, agent: &Agent) -> Markup {
     match () {
         () if !agent.reachable => badge(Tone::Bad, t.offline()),
         () if has_failed_check => badge(Tone::Bad, t.node_not_ready()),
-        () if !state.is_draining(&agent.id) => badge(Tone::Ok, t.online()),
+        () if !state.is_draining(&agent.id) => {
+            let (tone, label) = context.current((Tone::Ok, t.online()));
+            badge(tone, label)
+        }
         () if context.snapshot.unfiltered.tasks_on(&agent.id).next().is_some() => {
             badge(Tone::Busy, t.draining())
         }
