@@ -41,6 +41,7 @@ const IMPORTS: [(&str, &[&str]); 21] = [
         &[
             "bramble-compose",
             "bramble-core",
+            "bramble-image-format",
             "bramble-io",
             "bramble-protocol",
             "bramble-storage",
