@@ -46,6 +46,13 @@ fn start() -> Cluster {
     cluster
 }
 
+/// Bytes on the wire in both directions.
+pub(crate) fn traffic(node: &Node) -> u64 {
+    let table = std::fs::read_to_string(format!("/proc/{}/net/dev", node.network_pid())).unwrap();
+    let row = table.lines().find_map(|line| line.trim().strip_prefix("eth0:")).unwrap();
+    row.split_whitespace().step_by(8).map(|bytes| bytes.parse::<u64>().unwrap()).sum()
+}
+
 fn page(node: &Node, address: &str) -> String {
     String::from_utf8(
         node.inside("curl")
@@ -124,5 +131,38 @@ fn run_script(mut cluster: Cluster, is_restricted: bool) {
             cluster.lab.node(1).enter_network();
             runtime.block_on(script::run(&cluster, is_restricted));
         });
+    });
+}
+
+#[e2e(full, slots = 2, seconds = 60)]
+fn an_idle_one_sends_little_and_cannot_publish_the_api() {
+    let mut cluster = Cluster::of(hosts(3, 1), 3);
+    cluster.start_some(3);
+    let master = cluster.lab.node(0);
+    master.succeeds(&["user", "create", "ann", "admin", "--no-password"]);
+    let token = master.succeeds(&["token", "create"]);
+    cluster.lab.node_mut(3).spawn_with(&["--token", token.trim()]);
+    cluster.wait_for("the agent", || (cluster.connected(0)? == 4).then_some(()));
+    let (master, vps) = (cluster.lab.node(0), cluster.lab.node(3));
+    assert!(master.fails(&["node", "set", &vps.name, "--publish", "8080"]).contains("API's port"));
+    // Without a host port, as none can be reached behind NAT.
+    master.load(
+        &BusyboxImage::new("shop", &["httpd", "-f", "-h", "/www"]).file("www/index.html", b"shop"),
+    );
+    let app = json!({"id": "shop", "cpus": 0.1, "mem": 16, "networks": [{"mode": "container", "name": "shop"}],
+    "container": {"docker": {"image": "shop"}, "portMappings": [{"containerPort": 80, "servicePort": 9001}]}});
+    master.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
+    master.succeeds(&["node", "set", &vps.name, "--publish", "9001"]);
+    eventually("the page", || {
+        (page(master, &format!("{}:9001", cluster.lab.address(3))) == "shop").then_some(())
+    });
+    // 1 GB a month. The window moves on until the start of the tunnels is outside it.
+    const BYTES_PER_MINUTE: u64 = 23_000;
+    let (window, mut samples) = (std::time::Duration::from_secs(30), Vec::new());
+    eventually("a quiet half minute", || {
+        let (now, bytes) = (std::time::Instant::now(), traffic(vps));
+        samples.push((now, bytes));
+        let (_, earlier) = samples.iter().rfind(|(at, _)| now - *at >= window)?;
+        (bytes - earlier < BYTES_PER_MINUTE / 2).then(|| println!("{} bytes", bytes - earlier))
     });
 }

@@ -18,8 +18,11 @@ const CONNECTING_PROBES_MAX: u32 = 20;
 const FAST_PROBES_MAX: u32 = 40;
 /// Unanswered full-size probes, while small ones are answered, that show an MTU black hole.
 const LOST_FULL_SIZE_MAX: u32 = 4;
-/// Interval between full-size probes once their result is known.
+/// Interval between full-size probes of a black hole.
 const FULL_SIZE_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Small probes for each full-size one while that is answered.
+const PROBES_PER_FULL_SIZE: u32 = 15;
 
 /// The probes of one path.
 #[derive(Clone, Copy, Debug)]
@@ -175,8 +178,8 @@ impl Peer {
         is_due
     }
 
-    pub fn replied_full_size(&mut self, now: Instant) {
-        self.full_size.replied(now + FULL_SIZE_INTERVAL);
+    pub fn replied_full_size(&mut self, now: Instant, interval: Duration) {
+        self.full_size.replied(now + interval * PROBES_PER_FULL_SIZE);
     }
 
     /// Records a probe from the peer. It proves that a session exists, so a reconnect would only
@@ -297,7 +300,7 @@ mod tests {
             assert!(peer.replied(false, now, INTERVAL));
         }
         assert!(peer.is_black_hole());
-        peer.replied_full_size(now);
+        peer.replied_full_size(now, INTERVAL);
         assert!(!peer.is_black_hole());
     }
 }

@@ -220,7 +220,9 @@ impl Session {
         }
         if let Some(tunnels) = &mut self.tunnels {
             let relays = cluster.relays().map(|relay| relay.subnet).collect();
-            tunnels.set_peers(local, &peers, relays, &identity.discovered);
+            tunnels.set_peers(local, &peers, relays, &identity.discovered, |id| {
+                cluster.restricted.contains_key(id)
+            });
             if !encrypts || self.port != identity.port {
                 tunnels.close_device();
             }

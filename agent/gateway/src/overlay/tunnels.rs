@@ -22,6 +22,9 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBES_PER_INTERVAL: usize = 20;
 const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(25);
 
+/// For the tunnels of a restricted agent, whose traffic is usually metered. NAT routers keep a mapping for 30 seconds.
+const METERED_PROBE_INTERVAL: Duration = Duration::from_secs(15);
+
 /// A probe or a reply, and whether it came between the gateway addresses.
 pub(super) type Received = (Ipv4Addr, Echo, bool);
 
@@ -36,6 +39,13 @@ pub(super) struct Tunnel {
     installed: Option<Vec<(Ipv4Addr, u8)>>,
     /// The endpoint for the next update of the device.
     new_endpoint: Option<SocketAddr>,
+    is_metered: bool,
+}
+
+impl Tunnel {
+    fn interval(&self, usual: Duration) -> Duration {
+        if self.is_metered { usual.max(METERED_PROBE_INTERVAL) } else { usual }
+    }
 }
 
 pub(super) struct Tunnels {
@@ -101,6 +111,7 @@ impl Tunnels {
         peers: &[&OverlayNode],
         relays: Vec<Ipv4Cidr>,
         discovered: &BTreeMap<AgentId, Vec<IpAddr>>,
+        is_restricted: impl Fn(&AgentId) -> bool,
     ) {
         let (now, mut previous) = (Instant::now(), std::mem::take(&mut self.all));
         for node in peers {
@@ -116,7 +127,9 @@ impl Tunnels {
                 relay: None,
                 installed: None,
                 new_endpoint: None,
+                is_metered: false,
             });
+            tunnel.is_metered = is_restricted(&local.id) || is_restricted(&node.id);
             let behind_nats = local.observed_ip.zip(node.observed_ip).is_some_and(|(a, b)| a != b);
             let seen = discovered.get(&node.id).map_or(&[][..], Vec::as_slice);
             tunnel.peer.set_candidates(candidates(local, node, seen), behind_nats, now);
@@ -158,11 +171,12 @@ impl Tunnels {
     pub fn handle(&mut self, (from, echo, relayed): Received) {
         let (now, interval) = (Instant::now(), self.interval());
         let first = first_address(from, relayed);
-        let Some(Tunnel { peer, .. }) = self.all.get_mut(&first) else { return };
+        let Some(tunnel) = self.all.get_mut(&first) else { return };
+        let (interval, peer) = (tunnel.interval(interval), &mut tunnel.peer);
         match echo {
             Echo::Request if relayed => {}
             Echo::Request => peer.was_probed(now),
-            Echo::Reply { padded: true } => peer.replied_full_size(now),
+            Echo::Reply { padded: true } => peer.replied_full_size(now, interval),
             Echo::Reply { padded: false } => {
                 if peer.replied(relayed, now, interval) {
                     let socket = if relayed { &self.relayed_probes } else { &self.direct_probes };
@@ -177,6 +191,7 @@ impl Tunnels {
         let (now, interval) = (Instant::now(), self.interval());
         self.choose_relays(now);
         let advance = |(first, tunnel): (&Ipv4Addr, &mut Tunnel)| {
+            let interval = tunnel.interval(interval);
             (*first, tunnel.peer.advance(now, interval))
         };
         let due: Vec<_> = self.all.iter_mut().map(advance).collect();

@@ -61,6 +61,15 @@ pub(super) fn command(
     }
     if let Some(items) = patch.publish {
         restriction.published = parse_published(&items)?;
+        if restriction.published.ports.contains(&call.shared.port) {
+            let port = call.shared.port;
+            return Err(invalid(
+                "publish",
+                format!(
+                    "{port} is the API's port, which a restricted agent never serves. Reach the API over a VPN or SSH"
+                ),
+            ));
+        }
     }
     if let Some(address) = patch.address {
         restriction.address = parse_address(&address)?;
