@@ -50,6 +50,8 @@ impl<S: Fn(&str) -> bool> AddressWatcher<S> {
     pub(crate) async fn changed(&mut self) -> Option<()> {
         loop {
             self.notifications.next().await?;
+            // A container that starts or stops causes several at once, and each listing covers all interfaces.
+            while let Some(Some(())) = self.notifications.next().now_or_never() {}
             let current = addresses(&self.skip);
             if current != self.known {
                 self.known = current;

@@ -23,6 +23,7 @@ impl<P: Driver> Reconciler<P> {
             .chain(self.task_table.records.keys())
             .cloned()
             .collect();
+        let mut reported = Vec::new();
         for id in ids {
             let assignment = self.task_table.assignments.get(&id).cloned();
             let record = self.task_table.records.get(&id);
@@ -32,7 +33,9 @@ impl<P: Driver> Reconciler<P> {
             {
                 Recovery::AdoptCreated(container) => self.adopt(&id, Origin::Created(container)),
                 Recovery::AdoptRunning(container) => self.adopt_running(&id, container),
-                Recovery::Report(terminal) => self.report_missed_exit(&id, terminal).await,
+                Recovery::Report(terminal) => {
+                    reported.push((self.report_missed_exit(&id, terminal).await, id))
+                }
                 Recovery::StartFresh if has_artifacts => self.release_and_clean(&id).await,
                 Recovery::StartFresh => {}
                 Recovery::AlreadyReported => {
@@ -44,6 +47,12 @@ impl<P: Driver> Reconciler<P> {
                     self.forget(&id);
                 }
                 Recovery::Discard(container) => self.discard(&id, container),
+            }
+        }
+        // Waiting for each report before the next would cost two flushes for each task.
+        for (persisted, id) in reported {
+            if persisted.await.is_ok() {
+                self.clean(&id).await;
             }
         }
     }
@@ -81,14 +90,16 @@ impl<P: Driver> Reconciler<P> {
         }
     }
 
-    /// Reports a task that exited while no agent was running, then cleans it up.
-    async fn report_missed_exit(&mut self, id: &TaskId, terminal: TerminalStatus) {
+    /// Reports a task that exited while no agent was running. It may be cleaned up once the result has arrived.
+    async fn report_missed_exit(
+        &mut self,
+        id: &TaskId,
+        terminal: TerminalStatus,
+    ) -> oneshot::Receiver<()> {
         self.driver.release(id).await;
         let (durable, persisted) = oneshot::channel();
         self.report_terminal(id, terminal, durable);
-        if persisted.await.is_ok() {
-            self.clean(id).await;
-        }
+        persisted
     }
 
     async fn release_and_clean(&self, id: &TaskId) {
