@@ -13,6 +13,7 @@ use super::reference::{ImageReference, ReferenceError};
 use super::rootdir::{clean, join};
 use super::store::{Image, Layer, Object, Session, Staged, Store, StoreError, failed};
 use super::tarstream::{Entry, EntryKind, TarError, TarStream};
+use super::upload::{LINK_PREFIX, UploadScope};
 use super::{docker_save, layout};
 use std::collections::HashMap;
 use std::io::{self, Read};
@@ -90,6 +91,8 @@ pub struct Naming {
     pub reserved: Vec<String>,
     /// Whether a loaded image that loses its name stays under its digest.
     pub keeps_replaced: bool,
+    /// The content to which the archive may refer instead of containing it.
+    pub uploads: UploadScope,
 }
 
 impl Naming {
@@ -114,7 +117,7 @@ pub fn load_archive(
     naming: &Naming,
     progress: &mut dyn FnMut(String),
 ) -> Result<Vec<Image>, ArchiveError> {
-    let archive = Archive::read(Session::begin(store)?, reader)?;
+    let archive = Archive::read(Session::begin(store)?, reader, &naming.uploads)?;
     let host = Platform::host();
     let archive_images = match (archive.has("manifest.json"), archive.has("index.json")) {
         (true, true) => find_in_both_formats(&archive, &host)?,
@@ -252,23 +255,33 @@ pub(super) struct Archive {
 }
 
 impl Archive {
-    fn read(session: Session, reader: impl Read + Send + 'static) -> Result<Archive, ArchiveError> {
+    fn read(
+        session: Session,
+        reader: impl Read + Send + 'static,
+        uploads: &UploadScope,
+    ) -> Result<Archive, ArchiveError> {
         let mut tar = TarStream::new(decompressed_any(reader).map_err(ArchiveError::Decompress)?);
         let mut archive = Archive { session, members: HashMap::new() };
         let mut buffer = vec![0; COPY_BUFFER_BYTES];
         while let Some(entry) = tar.next_entry()? {
             let name = member_name(&entry.path, &entry)?;
-            let member = match entry.kind {
-                EntryKind::File => {
-                    let staged = archive.stage(&mut tar, &entry, &mut buffer)?;
-                    check_blob_name(&name, &staged)?;
-                    Member::File(staged)
+            let uploaded =
+                || String::from_utf8_lossy(&entry.link).strip_prefix(LINK_PREFIX)?.parse().ok();
+            let member = match (&entry.kind, uploaded()) {
+                (EntryKind::File, _) => {
+                    Member::File(archive.stage(&mut tar, &entry, &mut buffer)?)
                 }
-                EntryKind::Symlink | EntryKind::Hardlink => {
+                (EntryKind::Symlink, Some(digest)) => {
+                    Member::File(uploads.member(&archive.session, &digest)?)
+                }
+                (EntryKind::Symlink | EntryKind::Hardlink, _) => {
                     Member::Link(link_target(&name, &entry)?)
                 }
                 _ => continue,
             };
+            if let Member::File(staged) = &member {
+                check_blob_name(&name, staged)?;
+            }
             archive.members.insert(name, member);
             if archive.members.len() > MEMBERS_MAX {
                 return Err(ArchiveError::TooManyMembers);

@@ -22,6 +22,7 @@ mod save;
 mod store;
 pub(crate) mod tarstream;
 pub(crate) mod unpack;
+mod upload;
 mod writeback;
 
 #[cfg(test)]
@@ -42,3 +43,4 @@ pub use save::save_archive;
 pub use store::{Blob, DirectoryOwner, Image, Layer, LayerPart, Parts, Store, StoreError};
 pub use tarstream::TarError;
 pub use unpack::UnpackError;
+pub use upload::{LINK_PREFIX as UPLOAD_LINK_PREFIX, UploadScope};

@@ -24,7 +24,7 @@ use bramble_net::{
     Endpoint, FrameError, NodeProbeResult, RecvStream, SendStream, probe, read_frame_within,
     write_frame,
 };
-use bramble_protocol::message::{StreamReply, StreamRequest};
+use bramble_protocol::message::{LoadProgress, StreamReply, StreamRequest};
 use bramble_protocol::native::ResolvedImage;
 use std::sync::{Arc, OnceLock};
 use thiserror::Error;
@@ -165,6 +165,7 @@ impl Streams {
                 // The user of one group must not replace the images of others.
                 let is_exclusive =
                     name.as_deref().and_then(bramble_core::model::project_of_image).is_some();
+                let uploads = crate::images::upload_scope(name.as_deref());
                 let name = match name.map(|name| name.parse()).transpose() {
                     Ok(name) => name,
                     Err(error) => {
@@ -179,10 +180,35 @@ impl Streams {
                     is_exclusive,
                     reserved,
                     keeps_replaced,
+                    uploads,
                     file: file.as_deref().and_then(Naming::from_file_name),
                 };
                 write_frame(send, &StreamReply::Ready).await?;
                 images::load(&self.images, receive, &naming, send).await
+            }
+            StreamRequest::FindUploads { name, digests } => {
+                let bytes = crate::disk_bound::call(|| {
+                    self.images.uploaded_bytes(name.as_deref(), &digests)
+                });
+                write_frame(send, &StreamReply::Ready).await?;
+                Ok(write_frame(send, &bytes).await?)
+            }
+            StreamRequest::UploadLayer { name, digest, offset } => {
+                write_frame(send, &StreamReply::Ready).await?;
+                let received = Box::pin(self.images.receive_layer(
+                    name.as_deref(),
+                    (&digest, offset),
+                    receive,
+                ))
+                .await;
+                // Without a result, the client tries again.
+                let Some(received) = received else { return Ok(()) };
+                let failed = |error: ImageError| LoadProgress::Failed(error.reason());
+                Ok(write_frame(
+                    send,
+                    &received.map_or_else(failed, |()| LoadProgress::Done(Vec::new())),
+                )
+                .await?)
             }
             StreamRequest::RemoveImages { references } => {
                 match self.images.remove(references).await {
@@ -250,9 +276,10 @@ impl Streams {
                 Ok(write_frame(send, &images).await?)
             }
             StreamRequest::FreeSpace { path } => self.serve_free_space(path, send).await,
-            StreamRequest::ListVolumes => {
+            request @ (StreamRequest::ListVolumes | StreamRequest::MeasureVolumes(_)) => {
                 let volumes = self.volumes.clone();
-                let listing = tokio::task::spawn_blocking(move || volumes.list()).await;
+                let is_selected = move |id: &_| !matches!(&request, StreamRequest::MeasureVolumes(ids) if !ids.contains(id));
+                let listing = tokio::task::spawn_blocking(move || volumes.list(is_selected)).await;
                 let listing = listing.map_err(|_| StreamError::Stopped)?;
                 write_frame(send, &StreamReply::Ready).await?;
                 Ok(write_frame(send, &listing).await?)
@@ -276,6 +303,11 @@ impl Streams {
             StreamRequest::Measure => {
                 write_frame(send, &StreamReply::Ready).await?;
                 Ok(write_frame(send, &self.meter.measure().await).await?)
+            }
+            StreamRequest::MeasureTask { task_id, app, is_on_host } => {
+                write_frame(send, &StreamReply::Ready).await?;
+                Ok(write_frame(send, &self.meter.measure_task(task_id, app, is_on_host).await)
+                    .await?)
             }
             StreamRequest::Usage { app, span } => {
                 write_frame(send, &StreamReply::Ready).await?;

@@ -445,6 +445,14 @@ pub enum StreamRequest {
     ListImages,
     /// The reply is followed by one `Vec<VolumeSummary>` frame.
     ListVolumes,
+    /// Like [`StreamRequest::ListVolumes`], for these volumes only.
+    MeasureVolumes(Vec<bramble_core::model::VolumeId>),
+    /// Like [`StreamRequest::Measure`], with at most this task.
+    MeasureTask { task_id: TaskId, app: AppId, is_on_host: bool },
+    /// The reply is followed by a `Vec<u64>` frame with the bytes that the node has of each layer for an image of this name.
+    FindUploads { name: Option<String>, digests: Vec<String> },
+    /// Like [`StreamRequest::LoadImage`], for the compressed rest of a layer to which a later archive refers.
+    UploadLayer { name: Option<String>, digest: String, offset: u64 },
     /// The reply is followed by a [`crate::backup::FreeSpace`] frame, for a host path or else for the volumes.
     FreeSpace { path: Option<String> },
     /// Checks whether another node is reachable. The reply is followed by one `NodeProbeResult`

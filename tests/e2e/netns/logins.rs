@@ -219,3 +219,67 @@ fn a_login_leaves_a_master_that_a_recovery_has_removed() {
     assert!(output.status.success(), "{output:?}");
     cluster.lab.node(0).succeeds(&["network", "inspect", "back"]);
 }
+
+#[e2e(slots = 2, seconds = 30)]
+fn a_remote_load_sends_only_new_layers_compressed_and_resumes() {
+    use crate::netns::restricted::traffic;
+    use bramble_tests::BusyboxImage;
+    const TOP_BYTES: u64 = 3 << 20;
+    let mut cluster = Cluster::of(hosts(1, 4), 1);
+    cluster.start_some(2);
+    let (master, laptop) = (cluster.lab.node(0), cluster.lab.node(LAPTOP));
+    assert!(
+        master
+            .bramble_with_input(&["user", "create", "ann", "admin"], b"correct horse")
+            .status
+            .success()
+    );
+    let (url, fingerprint) = (
+        format!("https://{}:8080", cluster.lab.address(0)),
+        master.succeeds(&["ca", "--fingerprint"]),
+    );
+    let login = ["login", &url, "--user", "ann", "--fingerprint", fingerprint.trim()];
+    assert!(remotely(&cluster, &login, "correct horse").status.success());
+    let noise = || {
+        let mut bytes = vec![0; TOP_BYTES as usize];
+        std::io::Read::read_exact(&mut fs::File::open("/dev/urandom").unwrap(), &mut bytes)
+            .unwrap();
+        bytes
+    };
+    let base = [noise(), vec![b'x'; 20 << 20]].concat();
+    let version = || {
+        BusyboxImage::new("kiosk:1", &["sleep", "1000"])
+            .file("base", &base)
+            .upper_layer("top", &noise())
+    };
+    let load = |archive: &std::path::Path| {
+        let before = traffic(laptop);
+        let output = remotely(&cluster, &["image", "load", &archive.display().to_string()], "");
+        assert!(output.status.success(), "{output:?}");
+        (traffic(laptop) - before, String::from_utf8(output.stderr).unwrap())
+    };
+    let archive = version().save(laptop.root());
+    assert!(load(&archive).0 < TOP_BYTES * 3);
+    assert!(load(&archive).0 < 100_000);
+
+    let archive = version().save(laptop.root());
+    cluster.lab.slow(LAPTOP, Some(20_000));
+    // As a router that forgets a connection, it does not tell the server.
+    let mut reset = laptop.inside("nft");
+    reset.arg(
+        "add table ip cut; add chain ip cut out { type filter hook output priority 0; }; \
+     add rule ip cut out tcp dport 8080 ct original bytes > 2000000 reject with tcp reset",
+    );
+    succeed(reset);
+    let (bytes, notes) = load(&archive);
+    assert!(notes.contains("resumes") && bytes < TOP_BYTES * 3 / 2, "{bytes} {notes}");
+    let images = master.get("/v1/bramble/images");
+    assert!(
+        images
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|image| image["agents"].as_array().unwrap().len() == 2),
+        "{images}"
+    );
+}

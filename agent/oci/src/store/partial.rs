@@ -131,7 +131,7 @@ fn hash(file: &mut File) -> io::Result<(Hasher, u64)> {
 }
 
 impl Store {
-    pub(super) fn partial_path(&self, blob: &Digest) -> PathBuf {
+    pub(crate) fn partial_path(&self, blob: &Digest) -> PathBuf {
         self.root.join("partial").join(blob.hex())
     }
 

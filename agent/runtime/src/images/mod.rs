@@ -16,10 +16,12 @@ mod pulls;
 mod registry_access;
 mod source;
 mod spare;
+mod uploads;
 
 pub use bramble_oci::{Login, Naming, RunConfig};
 pub use exchange::{Exchange, HolderQuery, Holders, QuerySession};
 pub use gc::InUse;
+pub use uploads::upload_scope;
 
 use crate::clock_sync::wait_for_clock;
 use bramble_core::model::NodeId;
@@ -157,6 +159,7 @@ pub struct Images {
     /// Unset on a node that has no links to other nodes.
     peers: OnceLock<PeerFetcher>,
     collector: gc::Collector,
+    uploads: uploads::Running,
 }
 
 /// Callback that receives one progress line per step.
@@ -194,6 +197,7 @@ impl Images {
             pinned: Mutex::default(),
             peers,
             collector,
+            uploads: <_>::default(),
         })
     }
 

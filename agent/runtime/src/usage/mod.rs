@@ -9,7 +9,7 @@ pub use host::measure as measure_host;
 use crate::hardware::Hardware;
 use crate::reconciler::ReconcilerHandle;
 use crate::runtime::Runtime;
-use bramble_core::model::{AppId, TaskNetwork};
+use bramble_core::model::{AppId, TaskId, TaskNetwork};
 use bramble_protocol::codec;
 use bramble_protocol::gateway::{AppTraffic, FromGateway, ToGateway};
 use bramble_protocol::usage::{HostUsage, Span, TaskUsage, UsageReport, UsageStep};
@@ -83,17 +83,7 @@ impl UsageMeter {
                 let is_on_host = assignment.spec.network == TaskNetwork::Host;
                 ids.into_iter().map(move |id| (id, app.clone(), is_on_host))
             });
-            let used = ids.filter_map(|(id, app, is_on_host)| {
-                let used = meter.runtime.usage(id.as_str())?;
-                Some(TaskUsage {
-                    id,
-                    app,
-                    busy_ms: used.busy_ms,
-                    memory_bytes: used.memory_bytes,
-                    pids: used.pids,
-                    network: used.network.filter(|_| !is_on_host),
-                })
-            });
+            let used = ids.filter_map(|(id, app, is_on_host)| meter.read_task(id, app, is_on_host));
             (measure_host(&meter.data_dir, &meter.sysfs), used.collect())
         };
         let (host, tasks): (HostUsage, Vec<TaskUsage>) =
@@ -101,6 +91,33 @@ impl UsageMeter {
         let vitals = self.hardware.borrow().vitals.clone();
         let exited_busy_ms = self.ended.lock().update(&tasks, Instant::now());
         UsageReport { host, tasks, exited_busy_ms, vitals, traffic }
+    }
+
+    /// Returns a report with the host and at most this task, whose cost is independent of the other tasks.
+    pub async fn measure_task(&self, id: TaskId, app: AppId, is_on_host: bool) -> UsageReport {
+        let meter = self.clone();
+        let read = move || {
+            let tasks = Vec::from_iter(meter.read_task(id, app, is_on_host));
+            UsageReport {
+                host: measure_host(&meter.data_dir, &meter.sysfs),
+                tasks,
+                ..<_>::default()
+            }
+        };
+        tokio::task::spawn_blocking(read).await.unwrap_or_default()
+    }
+
+    fn read_task(&self, id: TaskId, app: AppId, is_on_host: bool) -> Option<TaskUsage> {
+        let used = self.runtime.usage(id.as_str())?;
+        let network = if is_on_host { None } else { used.network };
+        Some(TaskUsage {
+            id,
+            app,
+            busy_ms: used.busy_ms,
+            memory_bytes: used.memory_bytes,
+            pids: used.pids,
+            network,
+        })
     }
 
     /// Returns the usage history of an app on this node, or of the host if `app` is `None`, newest

@@ -28,6 +28,7 @@ mod requests;
 mod reversion;
 mod roles;
 mod scrub;
+mod sizes;
 mod store;
 mod streams;
 mod survey;
@@ -92,6 +93,7 @@ struct Node {
     /// The temporary files of backups.
     scratch: PathBuf,
     reports: watch::Sender<Reports>,
+    sizes: sizes::Sizes,
 }
 
 struct Worker {
@@ -129,6 +131,7 @@ impl Volumes {
             loans: loans::Loans::default(),
             scratch: host_directory::empty_scratch(data_dir),
             reports: watch::Sender::default(),
+            sizes: <_>::default(),
         };
         let volumes = Self {
             mount_points: MountPoints::new(data_dir),
@@ -398,15 +401,15 @@ impl Volumes {
     }
 
     /// Lists the volumes on this node with the disk usage of their files. Blocks.
-    pub fn list(&self) -> Vec<VolumeSummary> {
+    pub fn list(&self, is_selected: impl Fn(&VolumeId) -> bool) -> Vec<VolumeSummary> {
         let summary = |id: VolumeId| {
             let store = self.store(&id).ok()?;
             let copy = newest_copy(&store.snapshots()).filter(|_| !store.live().exists());
-            let size_bytes =
-                crate::sandboxes::bytes_in(&copy.map_or(store.live(), |copy| store.path_of(&copy)));
+            let path = copy.map_or(store.live(), |copy| store.path_of(&copy));
+            let size_bytes = self.node.sizes.of(&id, || crate::sandboxes::bytes_in(&path));
             Some(VolumeSummary { id, size_bytes })
         };
-        self.node.layout.stored().into_iter().filter_map(summary).collect()
+        self.node.layout.stored().into_iter().filter(is_selected).filter_map(summary).collect()
     }
 
     /// Returns the plain volumes that have more data than their size, with that size. Blocks.

@@ -3,7 +3,7 @@
 use super::leader_restores;
 use super::source::{Backups, Source};
 use crate::api::Client;
-use crate::commands::data::images::progress_bar;
+use crate::commands::data::upload::progress_bar;
 use crate::commands::data::volumes::{create_for_import, follow, import_with};
 use crate::commands::terminal::{Interrupted, unless_interrupted};
 use crate::output::note;

@@ -5,7 +5,7 @@ use super::sealed_file::ItemWriter;
 use super::{report, state};
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
-use crate::commands::data::images::progress_bar;
+use crate::commands::data::upload::progress_bar;
 use crate::commands::terminal::unless_interrupted;
 use crate::output::{escape_line, note, print, print_json};
 use anyhow::{Context, Result, bail};

@@ -7,7 +7,7 @@ use super::source::{Backups, Source};
 use crate::api::full_body;
 use crate::api::{Client, find_clusters};
 use crate::commands::args::GlobalArgs;
-use crate::commands::data::images::{UploadRejected, upload_image};
+use crate::commands::data::upload::{UploadRejected, upload_image};
 use crate::commands::terminal::{prompt_line, unless_interrupted};
 use crate::output::{note, print, print_json};
 use anyhow::{Context, Result, bail, ensure};

@@ -1,7 +1,9 @@
 //! `load` and `images`: upload, list and remove container images.
 
+use super::image_layers::{Split, Spooled};
+use super::upload::{UploadInterrupted, progress_bar, streamed, upload_image};
 use crate::api::ApiResponse;
-use crate::api::{Body, Client};
+use crate::api::Client;
 use crate::commands::args::{GlobalArgs, Names, for_each};
 use crate::commands::listings::{self, Kind};
 use crate::output::{note, print, print_json};
@@ -9,29 +11,15 @@ use crate::table::{Table, age};
 use anyhow::{Context, Result, bail};
 use bramble_core::model::qualified_name;
 use bramble_core::units::format_size;
-use bramble_protocol::native::{ImageView, LoadLine};
+use bramble_protocol::native::ImageView;
 use bramble_protocol::native::{PullPolicy, PullRequest};
 use bramble_protocol::operations as op;
-use bytes::{Bytes, BytesMut};
 use clap::{Args, Subcommand};
-use futures_util::StreamExt;
-use http_body_util::{BodyExt, StreamBody};
-use hyper::body::Frame;
-use indicatif::{ProgressBar, ProgressStyle};
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use thiserror::Error;
-use tokio_util::io::ReaderStream;
 
-/// Maximum length of a progress line; the API never sends longer lines.
-const LINE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Bytes read from the archive at a time.
-const CHUNK_BYTES: usize = 256 * 1024;
-
-/// Prefix of progress lines that remain visible afterwards.
-const WARNING: &str = "warning: ";
 /// Maximum upload attempts after a lost connection, and the delay between them.
 const ATTEMPTS_MAX: u32 = 4;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -122,30 +110,54 @@ pub(crate) async fn load_archive(
 }
 
 async fn load_with_retries(client: &Client, args: &LoadArgs) -> Result<Vec<ImageView>> {
-    for _ in 1..ATTEMPTS_MAX {
-        match load_once(client, args).await {
-            Err(error) if error.is::<UploadInterrupted>() && args.file.is_file() => {
+    if args.file.is_dir() {
+        bail!("{} is a directory; expected an archive", args.file.display());
+    }
+    let spooled = (!client.is_local()).then(|| Spooled::open(&args.file)).transpose()?;
+    let path = spooled.as_ref().map_or(&args.file, |spooled| &spooled.path);
+    let split = spooled.as_ref().and_then(|spooled| Split::of(&spooled.path).ok());
+    let mut retries = 1..ATTEMPTS_MAX;
+    loop {
+        let rest = match &split {
+            Some(split)
+                if split.upload(client, args.name.as_deref(), args.agent.as_deref()).await? =>
+            {
+                Some(&split.rest[..])
+            }
+            _ => None,
+        };
+        match load_once(client, args, path, rest).await {
+            Err(error)
+                if error.is::<UploadInterrupted>()
+                    && path.is_file()
+                    && retries.next().is_some() =>
+            {
                 note!("bramble: {error}; retrying");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
             result => return result,
         }
     }
-    load_once(client, args).await
 }
 
-async fn load_once(client: &Client, args: &LoadArgs) -> Result<Vec<ImageView>> {
+/// Sends `rest` if the layers have been uploaded, and otherwise the whole archive at `path`.
+async fn load_once(
+    client: &Client,
+    args: &LoadArgs,
+    path: &Path,
+    rest: Option<&[u8]>,
+) -> Result<Vec<ImageView>> {
     let stdin = args.file.as_os_str() == "-";
-    let (body, bytes) = if stdin {
+    let (body, bytes) = if let Some(rest) = rest {
+        (crate::api::full_body(rest), None)
+    } else if path.as_os_str() == "-" {
         (streamed(tokio::io::stdin()), None)
     } else {
-        let file = tokio::fs::File::open(&args.file)
+        let file = tokio::fs::File::open(path)
             .await
             .with_context(|| format!("failed to open {}", args.file.display()))?;
         let metadata = file.metadata().await.context("failed to read the archive size")?;
-        if metadata.is_dir() {
-            bail!("{} is a directory; expected an archive", args.file.display());
-        }
+
         // A pipe has no known size.
         (streamed(file), metadata.is_file().then_some(metadata.len()))
     };
@@ -162,77 +174,6 @@ async fn load_once(client: &Client, args: &LoadArgs) -> Result<Vec<ImageView>> {
     let images = upload_image(client, load, body, &bar).await;
     bar.finish_and_clear();
     images
-}
-
-pub(crate) async fn upload_image(
-    client: &Client,
-    load: impl Into<op::Route>,
-    archive: Body,
-    bar: &ProgressBar,
-) -> Result<Vec<ImageView>> {
-    let response = client.stream(load, &[("Content-Type", crate::api::BINARY)], archive).await?;
-    follow(response.into_body(), bar).await
-}
-
-pub(crate) fn streamed(reader: impl tokio::io::AsyncRead + Send + Sync + 'static) -> Body {
-    let chunks = ReaderStream::with_capacity(reader, CHUNK_BYTES);
-    BodyExt::boxed(StreamBody::new(chunks.map(|chunk| chunk.map(Frame::data))))
-}
-
-pub(crate) fn progress_bar(bytes: Option<u64>) -> ProgressBar {
-    let (bar, template) = match bytes {
-        Some(bytes) => (ProgressBar::new(bytes), "{bar:32} {bytes}/{total_bytes} {eta} {wide_msg}"),
-        None => (ProgressBar::new_spinner(), "{spinner} {bytes} {wide_msg}"),
-    };
-    match ProgressStyle::with_template(template) {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
-    }
-}
-
-/// The node rejected the upload.
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
-#[error("{0}")]
-pub(crate) struct UploadRejected(String);
-
-/// The connection to the node was lost before the upload completed.
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
-#[error("{0}")]
-struct UploadInterrupted(String);
-
-/// Reads progress lines until the upload completes, and returns the loaded images.
-///
-/// # Errors
-/// The node rejected the upload ([`UploadRejected`]), or the connection was lost.
-pub(crate) async fn follow(
-    mut body: hyper::body::Incoming,
-    bar: &ProgressBar,
-) -> Result<Vec<ImageView>> {
-    let mut pending = BytesMut::new();
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| {
-            UploadInterrupted(format!("upload interrupted, nothing was stored: {error}"))
-        })?;
-        let Ok(data) = frame.into_data() else { continue };
-        pending.extend_from_slice(&data);
-        if pending.len() > LINE_BYTES_MAX {
-            bail!("unexpected response: progress line is too long");
-        }
-        while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
-            let line: Bytes = pending.split_to(end + 1).freeze();
-            match serde_json::from_slice(&line).context("failed to parse upload progress")? {
-                LoadLine::Read(bytes) => bar.set_position(bytes),
-                LoadLine::Note(note) if note.starts_with(WARNING) => {
-                    bar.suspend(|| note!("bramble: {note}"));
-                }
-                LoadLine::Note(note) => bar.set_message(note),
-                LoadLine::Done(images) => return Ok(images),
-                LoadLine::Lost(reason) => return Err(UploadInterrupted(reason).into()),
-                LoadLine::Failed(reason) => return Err(UploadRejected(reason).into()),
-            }
-        }
-    }
-    bail!("upload interrupted, nothing was stored")
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, command: ImagesCommand) -> Result<u8> {

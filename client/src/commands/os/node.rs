@@ -5,7 +5,7 @@ use super::file::UpdateFile;
 use super::guard;
 use super::requests::{POLL_INTERVAL, RETRY_TIMEOUT, read, retry, with_timeout};
 use crate::api::{ApiResult, Client, ClientError, response_error};
-use crate::commands::data::images::{UploadRejected, follow, progress_bar, streamed};
+use crate::commands::data::upload::{UploadRejected, follow, progress_bar, streamed};
 use crate::output::print_best_effort;
 use anyhow::{Context, Error, Result, anyhow, bail};
 use bramble_core::remedy::Operation;

@@ -17,6 +17,9 @@ pub struct ImageView {
     pub agents: Vec<String>,
 }
 
+/// An archive refers to an uploaded layer with a symlink to this text and the layer's digest.
+pub const UPLOAD_LINK_PREFIX: &str = "bramble-upload:";
+
 /// One line of the response to `POST /v1/bramble/images`. The last line is `Done`, `Failed` or
 /// `Lost`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -93,6 +93,14 @@ operations! {
         /// Remove unused images
         DELETE PruneImages: Operate Stream => 200 RemovedImages;
     }
+    "/v1/bramble/uploads" () Leader, Streamed {
+        /// Get how many bytes of these layers the nodes have
+        POST FindUploads: Change Stream ?(name: Option<String>, agent: Option<String>), Vec<String> => 200 Vec<u64>;
+        /// Upload the rest of a layer before its archive
+        PUT UploadLayer: Change Stream ?(
+            name: Option<String>, agent: Option<String>, digest: String, offset: Option<u64>
+        ), Binary => 200 Lines<LoadLine>;
+    }
     "/v1/bramble/images/{image+}" (image) Leader {
         /// Remove an image
         DELETE RemoveImage: Operate ?(force: bool) => 200 RemovedImages;

@@ -12,7 +12,7 @@ operations! {
     "/ui/first-user" () Leader, Public { POST UiFirstUser: Own Any; }
     "/ui/logout" () Leader { POST UiLogOut: Own Any; }
     "/ui/part/images" () Leader { GET UiImages: ViewAll Any; }
-    "/ui/part/volumes" () Leader { GET UiVolumes: View Any; }
+    "/ui/part/volumes" () Leader { GET UiVolumes: View Any ?(id: Option<String>); }
     "/ui/part/masters" () Leader { GET UiMasters: View Any; }
     "/ui/part/certificates" () Leader { GET UiCertificates: ViewAll Any; }
     "/ui/support-bundle" () Leader { GET UiSupportBundle: Trusted Any; }

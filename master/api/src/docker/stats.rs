@@ -1,18 +1,20 @@
-//! `GET containers/{name}/stats`. All streams of one node share each measurement.
+//! `GET containers/{name}/stats`.
 
 use super::container::{Container, Status};
 use super::describe::NEVER;
-use super::streams::{self, NodeStreams};
+use super::streams;
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::native::measure;
+use crate::native::query_agent;
 use crate::transport::reply::{self, Reply};
-use bramble_core::model::State;
+use bramble_core::model::{Network, State};
+use bramble_protocol::message::StreamRequest;
 use bramble_protocol::operations as op;
+use bramble_protocol::usage::UsageReport;
 use futures_util::{StreamExt, stream};
 use http::StatusCode;
 use serde_json::{Value, json};
-use std::sync::Arc;
+
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -24,7 +26,7 @@ pub(crate) async fn stats(call: &RequestContext, op: &op::DockerStats) -> Result
         .store
         .read(|state| Container::find(state, &op.container).map(|found| found.id()))?;
     let mut sampler =
-        Sampler { call: call.clone(), id, node: None, previous: Value::Null, due: Instant::now() };
+        Sampler { call: call.clone(), id, previous: Value::Null, due: Instant::now() };
     let first = sampler.next().await?;
     if op.stream.0 == Some(false) {
         // CPU usage is the difference between two samples.
@@ -42,8 +44,7 @@ pub(crate) async fn stats(call: &RequestContext, op: &op::DockerStats) -> Result
 struct Sampler {
     call: RequestContext,
     id: String,
-    /// Keeps the shared measurement alive.
-    node: Option<Arc<NodeStreams>>,
+
     previous: Value,
     due: Instant,
 }
@@ -56,9 +57,14 @@ impl Sampler {
         let find = |state: &State| {
             let container = Container::find(state, &self.id)?;
             let run = container.last_run().filter(|_| container.status() == Status::Running);
-            Ok::<_, ApiError>((container.name(), run, container.limits().1))
+            let (app, is_on_host) =
+                (container.app.id.clone(), container.app.networks.contains(&Network::Host));
+            let request = run.map(|(task_id, agent)| {
+                (agent, StreamRequest::MeasureTask { task_id, app, is_on_host })
+            });
+            Ok::<_, ApiError>((container.name(), request, container.limits().1))
         };
-        let (name, run, limit) = self.call.api().store.read(find)?;
+        let (name, request, limit) = self.call.api().store.read(find)?;
         let no_usage = json!({"cpu_usage": {"total_usage": 0}});
         let mut sample = json!({
             "id": self.id, "name": format!("/{name}"), "read": NEVER, "preread": NEVER, "cpu_stats": no_usage,
@@ -66,18 +72,10 @@ impl Sampler {
             "blkio_stats": {"io_service_bytes_recursive": null},
         });
         let previous = std::mem::take(&mut self.previous);
-        let Some((task_id, agent)) = run else { return Ok(sample) };
-        let node = self.node.insert(self.call.shared.docker_streams.node(&agent));
-        let mut shared = node.usage.lock().await;
-        if shared.as_ref().is_none_or(|(at, _)| at.elapsed() >= INTERVAL) {
-            *shared = Some((Instant::now(), Arc::new(measure(&self.call, &agent).await?)));
-        }
-        let Some((at, report)) = shared.as_ref() else { return Ok(sample) };
-        let Some(task) = report.tasks.iter().find(|task| task.id == task_id) else {
-            return Ok(sample);
-        };
-        self.due = *at + INTERVAL;
-        let uptime = at.into_std().saturating_duration_since(self.call.shared.started);
+        let Some((agent, request)) = request else { return Ok(sample) };
+        let report: UsageReport = query_agent(self.call.api(), &agent, request).await?;
+        let Some(task) = report.tasks.first() else { return Ok(sample) };
+        let uptime = self.call.shared.started.elapsed();
         let uptime_ns = u64::try_from(uptime.as_nanos()).unwrap_or(u64::MAX);
         sample["read"] = self.call.api().store.date().to_timestamp().into();
         sample["cpu_stats"] = json!({

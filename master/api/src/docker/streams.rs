@@ -6,7 +6,6 @@ use crate::error::ApiError;
 use crate::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::model::AgentId;
-use bramble_protocol::usage::UsageReport;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use http::StatusCode;
@@ -14,7 +13,6 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
 
 /// Of all kinds. A node has 256 streams to the leader for all its API requests.
 const STREAMS_MAX: usize = 192;
@@ -26,14 +24,7 @@ const LOG_STREAMS_PER_NODE_MAX: usize = 20;
 pub(crate) struct Streams {
     all: Arc<Semaphore>,
     logs: Arc<Semaphore>,
-    nodes: Mutex<BTreeMap<AgentId, Weak<NodeStreams>>>,
-}
-
-/// State shared by a node's open streams.
-pub(super) struct NodeStreams {
-    logs: Arc<Semaphore>,
-    /// The latest measurement of all its tasks.
-    pub usage: tokio::sync::Mutex<Option<(Instant, Arc<UsageReport>)>>,
+    nodes: Mutex<BTreeMap<AgentId, Weak<Semaphore>>>,
 }
 
 impl Default for Streams {
@@ -60,13 +51,11 @@ fn acquire(
 }
 
 impl Streams {
-    pub(super) fn node(&self, agent: &AgentId) -> Arc<NodeStreams> {
+    /// Returns the permits for the log streams of one node.
+    fn node(&self, agent: &AgentId) -> Arc<Semaphore> {
         let mut nodes = self.nodes.lock();
         nodes.get(agent).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let node = Arc::new(NodeStreams {
-                logs: Semaphore::new(LOG_STREAMS_PER_NODE_MAX).into(),
-                usage: <_>::default(),
-            });
+            let node = Arc::new(Semaphore::new(LOG_STREAMS_PER_NODE_MAX));
             nodes.retain(|_, node| node.strong_count() > 0);
             nodes.insert(agent.clone(), Arc::downgrade(&node));
             node
@@ -77,8 +66,8 @@ impl Streams {
     pub(super) fn admit_log(&self, agent: &AgentId) -> Result<impl Send + use<>, ApiError> {
         let node = self.node(agent);
         let of_node =
-            acquire(&node.logs, LOG_STREAMS_PER_NODE_MAX, "log streams of this container's node")?;
-        Ok((acquire(&self.logs, LOG_STREAMS_MAX, "log streams")?, of_node, node))
+            acquire(&node, LOG_STREAMS_PER_NODE_MAX, "log streams of this container's node")?;
+        Ok((acquire(&self.logs, LOG_STREAMS_MAX, "log streams")?, of_node))
     }
 }
 

@@ -270,7 +270,7 @@ fn start_upload(
 }
 
 /// Waits until at least one agent is connected, and returns the connected agents.
-async fn wait_for_agents(call: &RequestContext) -> Result<Vec<AgentId>, ApiError> {
+pub(super) async fn wait_for_agents(call: &RequestContext) -> Result<Vec<AgentId>, ApiError> {
     let polling = async {
         loop {
             let agents = call.api().streams.trusted();
@@ -284,7 +284,7 @@ async fn wait_for_agents(call: &RequestContext) -> Result<Vec<AgentId>, ApiError
 }
 
 /// Finds an agent by id or node name.
-fn find_agent(call: &RequestContext, name: &str) -> Result<AgentId, ApiError> {
+pub(super) fn find_agent(call: &RequestContext, name: &str) -> Result<AgentId, ApiError> {
     let found = call.api().store.read(|state| {
         let mut agents = state.agents.values();
         agents.find(|a| a.id.as_str() == name || a.name == name).map(|a| a.id.clone())

@@ -40,6 +40,7 @@ mod task_lookup;
 mod terminal;
 mod translate;
 pub(super) mod tunnels;
+pub(crate) mod uploads;
 mod usage;
 mod users;
 pub(super) mod volumes;
@@ -124,7 +125,7 @@ fn unreachable_error(api: &Api, agent: AgentId) -> ApiError {
 }
 
 /// Sends a request to an agent and reads its single-frame response.
-async fn query_agent<T: DeserializeOwned>(
+pub(crate) async fn query_agent<T: DeserializeOwned>(
     api: &Api,
     agent: &AgentId,
     request: StreamRequest,

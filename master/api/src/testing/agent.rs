@@ -160,7 +160,7 @@ async fn handle_stream(
         StreamRequest::DescribeFiles { .. } => {
             write_frame(&mut send, &StreamReply::NotFound("no such image".into())).await.unwrap();
         }
-        StreamRequest::ListVolumes => {
+        StreamRequest::ListVolumes | StreamRequest::MeasureVolumes(_) => {
             let volume = |id: &str, size_bytes| VolumeSummary { id: VolumeId::new(id), size_bytes };
             write_frame(&mut send, &StreamReply::Ready).await.unwrap();
             let volumes = vec![volume("db#data#1", 5), volume("old#data#9", 7)];
@@ -189,7 +189,7 @@ async fn handle_stream(
             };
             write_frame(&mut send, &reply).await.unwrap();
         }
-        StreamRequest::Measure => {
+        StreamRequest::Measure | StreamRequest::MeasureTask { .. } => {
             let task = TaskUsage {
                 pids: None,
                 network: None,
@@ -212,6 +212,8 @@ async fn handle_stream(
         }
         StreamRequest::StageOs => load(send, receive, uploads_tx).await,
         StreamRequest::Probe(_)
+        | StreamRequest::FindUploads { .. }
+        | StreamRequest::UploadLayer { .. }
         | StreamRequest::File { .. }
         | StreamRequest::FetchImage { .. }
         | StreamRequest::RestorePath { .. }

@@ -76,8 +76,11 @@ pub(crate) async fn images(call: &RequestContext) -> Result<Reply, ApiError> {
     Ok(page(StatusCode::OK, parts::images(key(call, "images").request(), &images, &names)))
 }
 
-pub(crate) async fn volumes(call: &RequestContext) -> Result<Reply, ApiError> {
-    let volumes = native::volume_views(call).await;
+pub(crate) async fn volumes(call: &RequestContext, id: Option<&str>) -> Result<Reply, ApiError> {
+    let volumes = match id {
+        Some(id) => Vec::from_iter(native::volumes::measured(call, id).await),
+        None => native::volume_views(call).await,
+    };
     Ok(page(StatusCode::OK, parts::volumes(key(call, "volumes").request(), &volumes)))
 }
 

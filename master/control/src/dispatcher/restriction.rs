@@ -141,6 +141,8 @@ impl<'a> AgentRights<'a> {
             }
             Request::Volume { id, request: _ } => self.owns(id),
             Request::PullImage { reference, .. } => self.uses_image(reference),
+            Request::MeasureTask { task_id, .. } => self.may_have_run(task_id),
+            Request::MeasureVolumes(ids) => ids.iter().all(|id| self.owns(id)),
             Request::Measure | Request::ListVolumes | Request::Os(_) | Request::StageOs => true,
             // The data of a host path must not follow its node's name to a restricted agent.
             Request::HostDirectory { path, request: _ } | Request::RestorePath { path, .. } => {
@@ -148,6 +150,8 @@ impl<'a> AgentRights<'a> {
             }
             Request::LoadImage
             | Request::LoadNamed { .. }
+            | Request::FindUploads { .. }
+            | Request::UploadLayer { .. }
             | Request::ListImages
             | Request::DescribeFiles { .. }
             | Request::RemoveImages { .. }

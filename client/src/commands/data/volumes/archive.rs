@@ -3,7 +3,7 @@
 use super::operations::{finish, replace_data};
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
-use crate::commands::data::images::progress_bar;
+use crate::commands::data::upload::progress_bar;
 use crate::output::{note, write};
 use crate::platform::input_bytes;
 use anyhow::{Context, Result, bail};

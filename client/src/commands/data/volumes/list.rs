@@ -75,7 +75,7 @@ fn state_label(volume: &VolumeView) -> String {
 /// Returns a notice about the volumes that are retained after an app is removed, or an empty string
 /// if the app has no volumes.
 pub(crate) async fn retention_notice(client: &Client, app: &str) -> Result<String> {
-    let volumes = client.call(op::ListVolumes::new()).await?.parse()?;
+    let volumes = client.call(op::ListVolumes::new().usage(Some(false))).await?.parse()?;
     let belongs_to_app = |volume: &&VolumeView| {
         let is_same_app = |owner: &str| owner.trim_matches('/') == app.trim_matches('/');
         !volume.named

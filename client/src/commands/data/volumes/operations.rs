@@ -3,7 +3,7 @@
 use super::list::used;
 use crate::api::{Client, with_retries};
 use crate::commands::args::GlobalArgs;
-use crate::commands::data::images::progress_bar;
+use crate::commands::data::upload::progress_bar;
 use crate::output::{note, print, print_json};
 use crate::table::age;
 use anyhow::{Result, bail};

@@ -131,7 +131,8 @@ pub(crate) async fn protect(
     plan.is_tied = !plan.warnings.is_empty();
     plan.group = super::name_of(&services.group).into();
 
-    let measured = volumes::views(call).await;
+    let measured =
+        volumes::measured_views(call, |view| mounted.keys().any(|id| id.as_str() == view.id)).await;
     let (mut updates, mut restarts) = (Vec::new(), BTreeSet::new());
     for (id, volume) in mounted {
         crate::authorization::permit_scope(call, &volume.scope)?;

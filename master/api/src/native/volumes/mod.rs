@@ -13,7 +13,7 @@ pub(crate) use data::{
 pub(crate) use ownership::{cancel, fail_over, move_to, take_from};
 pub(crate) use rejoin::require_lost_disk;
 pub(crate) use settings::{apply, create, remove, size_to_replicate, update};
-pub(crate) use views::{recorded, views};
+pub(crate) use views::{measured_views, recorded, views};
 
 use super::{invalid, parse};
 use crate::call::RequestContext;
@@ -53,9 +53,13 @@ pub(crate) async fn get(
 }
 
 /// Looks up any volume, even one without a record.
-async fn measured(call: &RequestContext, name: &str) -> Result<VolumeView, ApiError> {
-    let mut all = views(call).await;
-    all.retain(|view| view.id == name || view.name.as_deref() == Some(name));
+pub(crate) async fn measured(call: &RequestContext, name: &str) -> Result<VolumeView, ApiError> {
+    let has_name = |view: &VolumeView| view.id == name || view.name.as_deref() == Some(name);
+    let mut all = measured_views(call, has_name).await;
+    // Only the agents know a volume that is left over.
+    if all.is_empty() {
+        all = views(call).await.into_iter().filter(has_name).collect();
+    }
     let best = all.into_iter().min_by_key(|candidate| {
         (candidate.name.is_none(), candidate.state == VolumeState::GivenUp)
     });

@@ -21,6 +21,34 @@ use std::ops::Bound;
 
 type Key = (AgentId, VolumeId);
 
+/// Returns the recorded volumes that `is_selected` accepts, and asks only their nodes to measure only those.
+pub(crate) async fn measured_views(
+    call: &RequestContext,
+    is_selected: impl Fn(&VolumeView) -> bool,
+) -> Vec<VolumeView> {
+    let mut views = recorded(call, None);
+    views.retain(|_, view| is_selected(view));
+    let agents = BTreeSet::from_iter(views.keys().map(|(agent, _)| agent));
+    let measure = async |agent: &AgentId| {
+        let ids = views.keys().filter(|(own, _)| own == agent).map(|(_, id)| id.clone());
+        let request = StreamRequest::MeasureVolumes(ids.collect());
+        Some((
+            agent.clone(),
+            query_agent::<Vec<VolumeSummary>>(call.api(), agent, request).await.ok()?,
+        ))
+    };
+    let listings = BTreeMap::from_iter(
+        join_all(Vec::from_iter(agents.into_iter().map(measure))).await.into_iter().flatten(),
+    );
+    let sized = |((agent, id), view): (Key, VolumeView)| {
+        let size = |listing: &Vec<VolumeSummary>| {
+            listing.iter().find(|it| it.id == id).map_or(0, |it| it.size_bytes)
+        };
+        VolumeView { used_bytes: listings.get(&agent).map(size), ..view }
+    };
+    views.into_iter().map(sized).collect()
+}
+
 /// Returns all volumes, including orphaned volumes on connected agents.
 pub(crate) async fn views(call: &RequestContext) -> Vec<VolumeView> {
     let agents = call.api().streams.connected();
