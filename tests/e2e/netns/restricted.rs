@@ -150,7 +150,8 @@ fn an_idle_one_sends_little_and_cannot_publish_the_api() {
         &BusyboxImage::new("shop", &["httpd", "-f", "-h", "/www"]).file("www/index.html", b"shop"),
     );
     let app = json!({"id": "shop", "cpus": 0.1, "mem": 16, "networks": [{"mode": "container", "name": "shop"}],
-    "container": {"docker": {"image": "shop"}, "portMappings": [{"containerPort": 80, "servicePort": 9001}]}});
+    "container": {"docker": {"image": "shop"}, "portMappings": [{"containerPort": 80, "servicePort": 9001}]},
+        "labels": {"BRAMBLE_SERVICE": "network"}});
     master.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     master.succeeds(&["node", "set", &vps.name, "--publish", "9001"]);
     eventually("the page", || {
