@@ -32,7 +32,7 @@ fn flag_beats_variable_beats_file_beats_default() {
         let settings = Settings::from_sources(&args, flag, variable, &table, "file");
         assert_eq!(settings.expect("resolves").values["run-dir"].1, from);
     }
-    assert_eq!(settings.values["quic"], ("0.0.0.0:7443".into(), "default".into()));
+    assert_eq!(settings.values["quic"], ("[::]:7443".into(), "default".into()));
     assert!(settings.node().expect("valid settings").of_master.is_empty());
     let args = flags(&["--no-rebalance"]);
     let off = resolve(&args, &[], "rebalance = true").expect("resolves");

@@ -4,7 +4,7 @@ use super::connection::Connection;
 use super::{
     Body, Client, ClientError, TOKEN_VARIABLE, Target, full_body, login_of_agent, variable,
 };
-use crate::output::note;
+
 use bramble_protocol::REJECTED_HEADER;
 use bramble_protocol::operations::Route;
 use flate2::read::GzDecoder;
@@ -12,11 +12,16 @@ use http::header::CONTENT_ENCODING;
 use http::{HeaderMap, Method, Response, StatusCode};
 use http_body_util::BodyExt;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::time::Duration;
 
 /// How long a read on a reused connection waits before the client checks that the node is still up.
 const PROBE_AFTER: Duration = Duration::from_secs(1);
+
+/// The address of the node that has sent a response, if its cluster has rejected it.
+#[derive(Clone)]
+struct RejectedAt(String);
 
 impl Client {
     /// Sends a request, and returns the headers and the JSON of a successful response.
@@ -73,20 +78,20 @@ impl Client {
         }
         let content =
             body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
-        let is_rejected =
-            |response: &Response<Vec<u8>>| response.headers().contains_key(REJECTED_HEADER);
-        let first = self.fetch(route, content_type, full_body(&content)).await?;
-        let alternatives =
-            if is_rejected(&first) { self.session.alternatives() } else { Vec::new() };
-        for address in alternatives {
-            self.session.prefer(&address);
-            let response = self.fetch(route, content_type, full_body(&content)).await?;
-            if !is_rejected(&response) {
-                note!("the login's node was removed from the cluster; using {address}");
-                return Ok(response);
+        let mut response = self.fetch(route, content_type, full_body(&content)).await?;
+        let mut tried = BTreeSet::new();
+        while let Some(RejectedAt(address)) = response.extensions().get()
+            && tried.insert(address.clone())
+        {
+            self.session.avoid(address);
+            match self.fetch(route, content_type, full_body(&content)).await {
+                Err(ClientError::Unreachable { .. } | ClientError::ClusterUnreachable { .. }) => {
+                    break;
+                }
+                other => response = other?,
             }
         }
-        Ok(first)
+        Ok(response)
     }
 
     /// Chooses the connection. A read is repeated on a new one if the reused one has failed.
@@ -136,11 +141,16 @@ impl Client {
             headers.push(("Accept-Encoding", "gzip"));
         }
         let request = self.request(&connection, route, &headers, body)?;
+        let host = connection.host.clone();
         let (response, connection) = connection.send(request).await?;
-        let (head, body) = response.into_parts();
+        let (mut head, body) = response.into_parts();
+        let is_rejected = head.headers.contains_key(REJECTED_HEADER);
+        if is_rejected {
+            head.extensions.insert(RejectedAt(host));
+        }
         let received = body.collect().await.map_err(ClientError::Http)?.to_bytes();
         // A change may be refused before its body has been sent.
-        let is_idle = head.status.is_success() || route.method() == Method::GET;
+        let is_idle = !is_rejected && (head.status.is_success() || route.method() == Method::GET);
         if let Some(connection) = connection
             && is_idle
             && !self.is_local()

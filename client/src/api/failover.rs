@@ -9,6 +9,7 @@ use super::login::{Login, Logins};
 use bramble_io::keep_alive;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -35,8 +36,13 @@ pub(super) struct NodeConnection {
 pub(super) async fn connect_any(
     login: &Login,
     last_used: Option<&str>,
+    avoided: &BTreeSet<String>,
 ) -> Result<NodeConnection, ClientError> {
-    let addresses = candidates(login, last_used);
+    let mut addresses = candidates(login, last_used);
+    // The warnings of a rejected node say more than that no node is left.
+    if addresses.iter().any(|address| !avoided.contains(*address)) {
+        addresses.retain(|address| !avoided.contains(*address));
+    }
     let mut errors = match race(&addresses, |address| connect(login, address)).await {
         Ok(connection) => return Ok(connection),
         Err(errors) => errors,
@@ -52,7 +58,7 @@ pub(super) async fn connect_any(
     })
 }
 
-pub(super) fn candidates<'a>(login: &'a Login, last_used: Option<&'a str>) -> Vec<&'a str> {
+fn candidates<'a>(login: &'a Login, last_used: Option<&'a str>) -> Vec<&'a str> {
     let others = login.nodes.addresses.iter().map(String::as_str);
     let mut addresses = Vec::new();
     for address in last_used.into_iter().chain([login.address.as_str()]).chain(others) {
@@ -195,8 +201,14 @@ mod tests {
                 refreshed_at: 0,
             },
         };
-        assert!(matches!(connect_any(&login, None).await, Err(ClientError::CaMismatch { .. })));
+        assert!(matches!(
+            connect_any(&login, None, &BTreeSet::new()).await,
+            Err(ClientError::CaMismatch { .. })
+        ));
         login.nodes.addresses.push(node.clone());
-        assert_eq!(connect_any(&login, None).await.expect("connects").address, node);
+        assert_eq!(
+            connect_any(&login, None, &BTreeSet::new()).await.expect("connects").address,
+            node
+        );
     }
 }

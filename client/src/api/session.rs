@@ -11,6 +11,7 @@ use bramble_core::model::{ALTERNATIVE_API_PORT, DEFAULT_API_PORT};
 use bramble_protocol::operations::Route;
 use parking_lot::Mutex;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,6 +28,8 @@ pub(super) struct Session {
     /// Whether this command has moved the API. A search would find the old port until the node restarts.
     has_moved_api: AtomicBool,
     pub idle: Pool,
+    /// The addresses of nodes that their cluster has rejected.
+    rejected: Mutex<BTreeSet<String>>,
     /// The CA that has the fingerprint of a client without a login. It stays valid if the keys are rotated meanwhile.
     pub pinned_ca: OnceLock<String>,
 }
@@ -44,7 +47,8 @@ impl Session {
         let current = self.current.lock().clone();
         let login = current.as_ref().map_or(login, |current| &current.login);
         let last_used = current.as_ref().map(|current| current.address.as_str());
-        let connection = match failover::connect_any(login, last_used).await {
+        let rejected = self.rejected.lock().clone();
+        let connection = match failover::connect_any(login, last_used, &rejected).await {
             Err(error) if is_vacated(&error) && !self.has_moved_api.load(Ordering::Relaxed) => {
                 let (moved, connection) = Box::pin(find_moved(login)).await.ok_or(error)?;
                 *self.current.lock() =
@@ -54,7 +58,9 @@ impl Session {
             connection => connection?,
         };
         let expected = last_used.unwrap_or(&login.address);
-        if connection.address != expected {
+        let is_news =
+            self.current.lock().as_ref().is_none_or(|now| now.address != connection.address);
+        if connection.address != expected && is_news {
             note!("{expected} is unavailable; using {}", connection.address);
         }
         *self.current.lock() =
@@ -62,17 +68,10 @@ impl Session {
         Ok(connection)
     }
 
-    /// Returns the addresses of the login's cluster, besides the one in use.
-    pub fn alternatives(&self) -> Vec<String> {
-        let Some(Current { login, address }) = &*self.current.lock() else { return Vec::new() };
-        failover::candidates(login, Some(address)).into_iter().skip(1).map(String::from).collect()
-    }
-
-    /// Makes the next connection try this address first.
-    pub fn prefer(&self, address: &str) {
-        self.idle.clear();
-        if let Some(current) = self.current.lock().as_mut() {
-            current.address = address.into();
+    /// Makes later connections go to other nodes.
+    pub fn avoid(&self, address: &str) {
+        if self.rejected.lock().insert(address.into()) {
+            note!("{address} was removed from its cluster");
         }
     }
 
@@ -119,7 +118,7 @@ impl Session {
             };
             // The CA matches, so the node may have joined since the list was refreshed.
             if matches!(outcome, Err(ClientError::UnknownNode { .. }))
-                && let Ok(known) = failover::connect_any(&login, None).await
+                && let Ok(known) = failover::connect_any(&login, None, &BTreeSet::new()).await
                 && let Some(nodes) = refresh(&login, &known.address, &bearer(&login.token)).await
             {
                 login.nodes = nodes;

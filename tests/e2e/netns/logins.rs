@@ -218,6 +218,14 @@ fn a_login_leaves_a_master_that_a_recovery_has_removed() {
     let output = remotely(&cluster, &["network", "create", "back"], "");
     assert!(output.status.success(), "{output:?}");
     cluster.lab.node(0).succeeds(&["network", "inspect", "back"]);
+    // Its requests are concurrent.
+    for _ in 0..5 {
+        let output = remotely(&cluster, &["ps"], "");
+        assert!(
+            output.status.success() && !String::from_utf8_lossy(&output.stderr).contains("warning"),
+            "{output:?}"
+        );
+    }
 }
 
 #[e2e(slots = 2, seconds = 30)]

@@ -92,11 +92,10 @@ fn an_unchanged_project_takes_two_requests() {
     let third = count();
     assert_eq!(third - second - (second - first), 2);
     succeed(here(&node, "down"));
-    assert_eq!(
-        count() - third - (second - first),
-        3,
-        "one request changes the project, one waits, and one withdraws this node's permission for bound paths"
-    );
+    let requests = count() - third - (second - first);
+    // One changes the project, and one withdraws this node's permission for bound paths. The wait is repeated if it
+    // has returned to report progress.
+    assert!((3..=4).contains(&requests), "{requests}");
 }
 
 #[e2e(seconds = 15)]
