@@ -84,27 +84,10 @@ acceptance: ## Run the user journeys on the output of `make dist` or `make dist-
 
 bench: release ## Measure speed and memory
 	@cross/prerequisites.sh bench
-	@# The benchmarks have no network access, so they cannot install the browser's driver themselves.
-	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *services* ]] || tests/e2e/conformance/install.sh page target/conformance
-	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *access* ]] || $(ROOT) tests/acceptance/previous.sh >/dev/null
-	@# Nomad is optional, and conda-forge does not have it for every CPU.
-	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *nomad* ]] || ! command -v micromamba >/dev/null || \
-		tests/e2e/conformance/install.sh nomad target/conformance || echo "Nomad could not be installed."
-	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *coexistence* ]] || ! command -v micromamba >/dev/null || \
-		tests/e2e/conformance/install.sh docker-cli target/conformance || echo "Docker's CLI could not be installed."
-	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *docker* ]] || ! command -v apt-get >/dev/null || \
-		{ $(ROOT) tests/acceptance/oracle/install.sh servers && \
-		$(ROOT) tests/bench/debian-root.sh target/conformance/docker/debian.tar python3,perl; } || echo "Docker could not be installed."
-	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *instructions* ]] || ! command -v apt-get >/dev/null || \
-		{ $(ROOT) tests/bench/debian-root.sh target/conformance/docker/debian.tar python3,perl && \
-		tests/bench/instructions/build.sh; } || echo "The instruction counter could not be built."
-	$(ROOT) python3 tests/bench/run.py $$(cat target/bramble-path) \
-		--generator "$$(cross/build.sh "" bramble-load)" $(ARGS)
-	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *jobs* ]] || \
-		cargo run --quiet --locked --release -j $(JOBS) -p bramble-core --example due
+	@$(ROOT) tests/bench/install-peers.sh
+	$(ROOT) python3 tests/bench/run.py $$(cat target/bramble-path) $(ARGS)
 	@if [[ "$(ARGS)" == *--only* ]]; then :; \
-	elif dist=$${CARGO_TARGET_DIR:-target}/dist; [[ -e $$dist/SHA256SUMS && ! -e $$dist/FAST-BUILD ]]; \
-	then tests/acceptance/run.sh timing; \
+	elif [[ -e $${CARGO_TARGET_DIR:-target}/dist/SHA256SUMS ]]; then tests/acceptance/run.sh clock; \
 	else echo "The node image was not measured: run 'make dist TARGETS=x86_64' first."; fi
 
 screenshots: release

@@ -6,7 +6,7 @@
 #   cross/build.sh [TARGET [BINARY...]]
 #
 # TARGET  aarch64 | armv7 | x86_64; default: only bramble, for this host
-# BINARY  bramble-init, bramble-image, bramble, or the load generator bramble-load; default: the first three
+# BINARY  bramble-init, bramble-image or bramble; default: all three
 # PROFILE=dist-fast omits link-time optimisation.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -24,7 +24,6 @@ else
     packages+=(-p bramble-image -p bramble-init)
     [[ ${#binaries[@]} -gt 0 ]] || binaries=(bramble-init bramble-image bramble)
 fi
-[[ " ${binaries[*]} " != *" bramble-load "* ]] || packages+=(-p bramble-load)
 
 # shellcheck source=cross/toolchain.sh
 source cross/toolchain.sh

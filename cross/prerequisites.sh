@@ -35,7 +35,7 @@ need_version() {
 need_version Rust "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$top/Cargo.toml")" \
     "$(cargo --version 2>/dev/null | cut -d' ' -f2)" "Install Rust with rustup (see the Rust project's install page)"
 case $purpose in
-test-ci | test-full | lint | bench | screenshots)
+test-ci | test-full | lint | screenshots)
     need_version Node.js "$(sed -n 's/.*"node": ">=\(.*\)"/\1/p' "$top/tests/lint/package.json")" \
         "$(node --version 2>/dev/null | tr -d v)" "Install Node.js with npm (see the Node.js download page)"
     ;;&
@@ -142,30 +142,17 @@ test-full)
     need rclone rclone "serves a restic repository"
     need patroni patroni "elects a primary through the key-value endpoint"
     ;;
-bench | screenshots)
+screenshots)
     need chromium chromium "shows the web UI"
     need_pip "installs the browser's driver"
     need btrfs btrfs-progs "stores replicated volumes"
-    ;;&
-screenshots)
     need /usr/share/doc/fonts-inter fonts-inter "the font of the screenshots"
     ;;
 bench)
     need haproxy haproxy "a load balancer to compare with"
     need wrk wrk "sends as many requests as it can"
-    need h2load nghttp2-client "sends requests at a fixed rate"
-    need iperf3 iperf3 "measures throughput between containers"
-    need nebula nebula "an overlay network to compare with"
-    need wireguard-go wireguard-go "a WireGuard implementation to compare with"
-    need wg wireguard-tools "configures wireguard-go"
-    need ethtool ethtool "turns off segmentation offload on virtual links"
     need iptables iptables "Docker, the reference for Compose projects"
     need dmsetup dmsetup "has a library that Docker needs"
-    need restic restic "a backup program to compare with"
-    need crun crun "a container runtime to compare with"
-    need strace strace "counts flushes and programs"
-    need qemu-aarch64 qemu-user "counts the instructions of a Raspberry Pi"
-    need rsync rsync "a file transfer to compare with"
     need etcd etcd-server "a key-value store to compare with"
     need qemu-storage-daemon qemu-system-common "emulates a slow SD card"
     need docker-registry docker-registry "a registry to pull from"

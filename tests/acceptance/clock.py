@@ -9,7 +9,7 @@ import release
 import workload
 from lan import ROUTER, SERVERS, Lan
 from nodes import Node, flash, x86
-from steps import attempt, fetch, step, until
+from steps import attempt, fetch, measured, step, until
 from steps import run as execute
 
 UNSET, FUTURE = "1970-01-02T00:00:00", "2040-06-01T12:00:00"
@@ -64,7 +64,10 @@ def keep_time_offline(lan: Lan) -> None:
         node.power_on()
     master.wait_for_open_api()
     master.wait_for_console("corrected by the cluster")
-    check_clock(master, "date +%s", 0)
+    uptime = master.ssh("cat /proc/uptime").split()[0]
+    error = check_clock(master, "date +%s", 0)
+    measured("a cold boot without NTP, until the date is set; its error",
+             f"{uptime} s; {error:.1f} s", "30 s; 2 s")
     step("the master has taken the date of the agent's battery clock")
 
     client = workload.Client(release.bramble(), "--url", master.vm.url)
@@ -95,10 +98,12 @@ def keep_time_offline(lan: Lan) -> None:
         node.cut_power()
 
 
-def check_clock(node: Node, command: str, offset_seconds: int) -> None:
+def check_clock(node: Node, command: str, offset_seconds: int) -> float:
+    """Returns by how many seconds the clock, which shows whole seconds, is wrong at least."""
     earliest = time.time()
     shown = int(node.ssh(command)) - offset_seconds
     assert earliest - ERROR_SECONDS_MAX <= shown <= time.time() + ERROR_SECONDS_MAX, (shown, earliest)
+    return max(0, earliest - shown - 1, shown - time.time())
 
 
 def is_current(timestamp: str) -> bool:

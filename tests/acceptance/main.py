@@ -24,7 +24,6 @@ import package
 import slow
 import stored_data
 import system
-import timing
 import volumes
 import windows
 from release import RESULTS
@@ -54,7 +53,6 @@ JOURNEYS = {
     "slow": slow.run,
     "windows": windows.run,
     "boot": boot.run,
-    "timing": timing.run,
     "record-data": stored_data.record,
 }
 

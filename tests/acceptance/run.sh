@@ -4,7 +4,7 @@
 #   tests/acceptance/run.sh [JOURNEY...]
 #
 # The default is all of `usual` below.
-# Three more are not part of the default: `boot`, CI's short journey for a debug image, `timing`, and `record-data`,
+# Two more are not part of the default: `boot`, CI's short journey for a debug image, and `record-data`,
 # which writes the fixture of stored_data.py.
 # Each journey has its own network, mount and PID namespaces, so nothing outlives it.
 set -euo pipefail
@@ -30,7 +30,7 @@ fail() {
 prepare() {
     cross/prerequisites.sh acceptance
     case $1 in
-    image | timing | record-data) PREVIOUS=$(tests/acceptance/previous.sh) ;;
+    image | record-data) PREVIOUS=$(tests/acceptance/previous.sh) ;;
     package | package-docker)
         PREVIOUS=$(tests/acceptance/previous.sh)
         tests/acceptance/debian.sh "$results/debian" 12
@@ -84,10 +84,9 @@ prepare() {
 }
 
 for journey in "${journeys[@]}"; do
-    [[ " ${usual[*]} boot timing record-data " == *" $journey "* ]] ||
+    [[ " ${usual[*]} boot record-data " == *" $journey "* ]] ||
         fail "there is no journey '$journey'; choose from: ${usual[*]}"
     [[ $journey == boot || -e $TARGET_DIR/dist/SHA256SUMS ]] || fail "there is no release; run 'make dist-fast' first"
-    [[ $journey != timing || ! -e $TARGET_DIR/dist/FAST-BUILD ]] || fail "timings need the output of 'make dist'"
 done
 [[ $(uname -m) == x86_64 ]] || fail "the journeys run on x86_64 hosts only"
 as_root=()

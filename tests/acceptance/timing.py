@@ -1,10 +1,9 @@
-"""Measures the x86 image beside that of the previous release, for `make bench` and the report."""
+"""Measures the x86 image for the report."""
 
 import statistics
 
 import release
 import workload
-from lan import Lan
 from nodes import Node, flash, x86
 from steps import measured, until
 
@@ -27,22 +26,6 @@ def measure(lan):
     image = release.artifact("x86.img.xz")
     measured("x86 image, compressed", f"{image.stat().st_size / 1e6:.1f} MB", "at most 32 MB")
     measured("power-on to API without KVM", f"{boot_seconds(lan, image, 'new'):.1f} s", "at most 15 s")
-
-
-def run(work):
-    lan = Lan(work)
-    measure(lan)
-    measured("the same for the previous release",
-             f"{boot_seconds(lan, release.previous('x86.img'), 'old'):.1f} s")
-    lan.start_registry()
-    disk = flash(lan, release.bramble_image(), release.artifact("x86.img.xz"), "node", "--open-api",
-                 "--ca-cert", lan.ca)
-    node = Node(lan, disk, x86(256)).power_on()
-    node.wait_for_open_api()
-    client = workload.Client(release.bramble(), "--url", node.vm.url)
-    client.store_registry_login()
-    count_forced_pulls(lan, client, node.name)
-    node.cut_power()
 
 
 def count_forced_pulls(lan, client, node_name):

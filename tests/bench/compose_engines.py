@@ -54,8 +54,7 @@ def docker_compose(root: pathlib.Path) -> Iterator[list[str]]:
 @contextlib.contextmanager
 def bramble_compose(binary: str, root: pathlib.Path) -> Iterator[list[str]]:
     node = Bramble(os.path.abspath(binary), root)
-    with sandbox([*node.command, "--insecure-registries", LAN_REGISTRY], root / "log") as (process, _):
-        wait_until_ready(process, node.is_ready)
+    with node.running("--insecure-registries", LAN_REGISTRY):
         yield [node.binary, "--run-dir", f"{root}/run", "compose"]
 
 

@@ -27,26 +27,26 @@ def busybox_image(path, names=("bench:1",), files=()):
             entry = tarfile.TarInfo(name)
             entry.size, entry.mode = len(content), 0o755
             tar.addfile(entry, io.BytesIO(content))
-    save_image(path, layer.getvalue(), names)
+    save_image(path, [layer.getvalue()], names)
 
 
-def save_image(path: str, layer: bytes, names: Iterable[str],
+def save_image(path: str, layers: list[bytes], names: Iterable[str],
                settings: Optional[dict[str, object]] = None) -> None:
-    """Writes a docker-save archive of one layer, which sleeps unless `settings` has a command."""
-    digest = hashlib.sha256(layer).hexdigest()
+    """Writes a docker-save archive of an image, which sleeps unless `settings` has a command."""
+    digests = [hashlib.sha256(layer).hexdigest() for layer in layers]
+    paths = [f"{digest}/layer.tar" for digest in digests]
     arch = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}[os.uname().machine]
     config = json.dumps({
         "architecture": arch, "os": "linux",
         "config": {"Cmd": ["sleep", "100000"], "Env": ["PATH=/bin"], **(settings or {})},
-        "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}"]},
+        "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}" for digest in digests]},
     }).encode()
     name = hashlib.sha256(config).hexdigest()
     manifest = json.dumps([{
-        "Config": f"{name}.json", "RepoTags": list(names), "Layers": [f"{digest}/layer.tar"],
+        "Config": f"{name}.json", "RepoTags": list(names), "Layers": paths,
     }]).encode()
     with tarfile.open(path, "w") as tar:
-        for member, content in ((f"{name}.json", config), (f"{digest}/layer.tar", layer),
-                                ("manifest.json", manifest)):
+        for member, content in ((f"{name}.json", config), *zip(paths, layers), ("manifest.json", manifest)):
             entry = tarfile.TarInfo(member)
             entry.size = len(content)
             tar.addfile(entry, io.BytesIO(content))

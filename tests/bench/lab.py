@@ -5,12 +5,14 @@ benchmark reaches every host and nothing else.
 """
 
 import contextlib
+import ctypes
 import glob
 import os
 import shutil
 import signal
 import subprocess
 import time
+from collections.abc import Iterator
 
 import power
 from node_driver import PATIENCE_S, RESOURCES, Node
@@ -20,6 +22,21 @@ NETWORK = "10.78.0"
 
 def run(*words):
     subprocess.run(words, check=True)
+
+
+@contextlib.contextmanager
+def in_network(namespace: str) -> Iterator[None]:
+    """Moves this thread to the network namespace at a path."""
+    def enter(descriptor: int) -> None:
+        if ctypes.CDLL(None, use_errno=True).setns(descriptor, 0):
+            raise OSError(ctypes.get_errno(), "cannot change the network namespace")
+
+    with open("/proc/thread-self/ns/net") as own, open(namespace) as other:
+        enter(other.fileno())
+        try:
+            yield
+        finally:
+            enter(own.fileno())
 
 
 def cgroup_directories(parent):
@@ -61,8 +78,12 @@ class Host(Node):
         self.inside("ip", "addr", "add", f"{self.address}/24", "brd", "+", "dev", "eth0")
         self.inside("ip", "link", "set", "eth0", "up")
 
+    @property
+    def network(self) -> str:
+        return f"/proc/{self.anchor.pid}/ns/net"
+
     def enter(self):
-        return ["nsenter", f"--net=/proc/{self.anchor.pid}/ns/net"]
+        return ["nsenter", f"--net={self.network}"]
 
     def inside(self, *words):
         run(*self.enter(), *words)
@@ -148,15 +169,13 @@ class Lab:
         host.start(*self.resources, *http_flags, *extra)
 
     def form(self):
-        """Start all hosts; returns the seconds until all are in one cluster with all its voters."""
-        begin = time.monotonic()
+        """Starts all hosts, and waits until they are one cluster with all its voters."""
         first = self.masters[0]
         self.start(first)
         token = self.wait("a token", lambda: first.verb_output("token"))
         for host in self.hosts[1:]:
             self.start(host, "--token", token)
-        self.wait("six nodes in one cluster", self.is_formed)
-        return time.monotonic() - begin
+        self.wait("all nodes in one cluster", self.is_formed)
 
     def is_formed(self):
         return self.leader() and self.voters() == len(self.masters) and \

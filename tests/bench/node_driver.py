@@ -9,7 +9,6 @@ import os
 import pathlib
 import signal
 import subprocess
-import time
 from typing import Any
 
 API_PORT = 8080
@@ -84,28 +83,18 @@ class Node(Api):
                 self.start_command("--cgroup-parent", self.cgroup, *extra),
                 stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=log, start_new_session=True)
 
-    def up(self) -> float:
-        """Starts a single node, and returns the seconds until it is the leader."""
-        begin = time.monotonic()
-        self.start(*RESOURCES)
-        while self.try_call("GET", "/v2/leader")[0] != 200:
-            if self.process and self.process.poll() is not None:
-                raise RuntimeError(f"bramble up exited:\n{pathlib.Path(self.log).read_text()}")
-            if time.monotonic() - begin > PATIENCE_S:
-                raise TimeoutError(f"the node did not become the leader; see {self.log}")
-            time.sleep(0.005)
-        return time.monotonic() - begin
-
     def kill(self, number: int = signal.SIGKILL) -> None:
         """Ends only the bramble process."""
         if self.process:
             self.process.send_signal(number)
             self.process.wait()
 
-    def down(self) -> None:
-        subprocess.run([*self.enter(), self.binary, "down", *self.dirs, "--cgroup-parent", self.cgroup],
-                       check=False, stdout=subprocess.DEVNULL)
-        self.kill()
+    def cli(self, *words: str, **options: Any) -> str:
+        """Runs a client command on this node, which must succeed."""
+        done = subprocess.run([self.binary, "--run-dir", f"{self.root}/run", *words],
+                              capture_output=True, text=True, check=False, **options)
+        assert done.returncode == 0, f"{words}: {done.stderr}"
+        return done.stdout.strip()
 
     def verb_output(self, *words: str) -> str:
         """Returns what a client command prints on this node, or nothing if it fails."""
@@ -123,27 +112,7 @@ class Node(Api):
                     found.append(int(pid))
         return found
 
-    def wait_until_empty(self) -> None:
-        deadline = time.monotonic() + PATIENCE_S
-        while self.must("GET", "/v2/tasks")["tasks"] or self.must("GET", "/v2/deployments"):
-            if time.monotonic() > deadline:
-                raise TimeoutError(f"tasks or deployments remain; see {self.log}")
-            time.sleep(0.005)
-
-    def start_app(self, app: dict[str, object]) -> float:
-        """Returns the seconds until all tasks run. Polling would take CPU time from the starts."""
-        stream, requests = self.connection(PATIENCE_S), self.connection(PATIENCE_S)
-        with contextlib.closing(stream), contextlib.closing(requests):
-            stream.request("GET", "/v2/events?event_type=status_update_event",
-                           headers={"Accept": "text/event-stream"})
-            events, running = stream.getresponse(), set()
-            start = time.monotonic()
-            requests.request("POST", "/v2/apps", json.dumps(app), {"Content-Type": "application/json"})
-            response = requests.getresponse()
-            assert response.status == 201, response.read()
-            for line in events:
-                if b'"TASK_RUNNING"' in line:
-                    running.add(json.loads(line.removeprefix(b"data:"))["taskId"])
-                if len(running) == app["instances"]:
-                    return time.monotonic() - start
-        raise RuntimeError("the event stream ended")
+    def running_task(self, app: str) -> str | None:
+        _, response = self.try_call("GET", f"/v2/apps/{app}/tasks", timeout=1)
+        tasks = (response or {}).get("tasks", [])
+        return next((task["id"] for task in tasks if task["state"] == "TASK_RUNNING"), None)

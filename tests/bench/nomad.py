@@ -15,10 +15,12 @@ import shutil
 import statistics
 import subprocess
 import time
+from collections.abc import Iterator
+from typing import NamedTuple
 
+from results import Result, Run, Skipped, ratio
 from sandbox import TASK_MB, Bramble, loopback_only, members, request, sandbox, wait, wait_until_ready
 
-Rows = list[tuple[str, str, str]]
 INSTALLED = pathlib.Path(__file__).resolve().parents[2] / "target/conformance/nomad/nomad"
 
 
@@ -119,9 +121,16 @@ def processes(binary: str, cgroups: list[pathlib.Path], *subcommands: str) -> li
     return found
 
 
-def measure_system(system: "Bramble | Nomad", log: pathlib.Path, quick: bool) -> dict[str, str]:
+class Figures(NamedTuple):
+    idle_mb: float
+    idle_anonymous_mb: float
+    start_ms: float
+    scale_s: float
+    helper_mb: float
+
+
+def measure_system(system: "Bramble | Nomad", log: pathlib.Path, quick: bool) -> Figures:
     rounds, count, idle_s = (3, 10, 1) if quick else (20, 100, 30)
-    results = {"binary": f"{os.path.getsize(system.binary) / 1e6:.1f} MB"}
     with loopback_only(), sandbox(system.command, log) as (process, cgroups):
         def helpers() -> list[int]:
             return processes(system.binary, cgroups, "executor", "logmon")
@@ -129,8 +138,7 @@ def measure_system(system: "Bramble | Nomad", log: pathlib.Path, quick: bool) ->
         wait_until_ready(process, system.is_ready)
         # This pause is the idle period that the figure refers to.
         time.sleep(idle_s)
-        idle = memory_mb(processes(system.binary, cgroups), "Pss")
-        results[f"memory without tasks, after {idle_s} s (PSS)"] = f"{idle:.1f} MB"
+        idle = [memory_mb(processes(system.binary, cgroups), field) for field in ("Pss", "Anonymous")]
 
         system.prepare()
         times = []
@@ -142,7 +150,6 @@ def measure_system(system: "Bramble | Nomad", log: pathlib.Path, quick: bool) ->
             system.wait_deployed(name)
             system.remove(name)
             wait("the task's helper processes to exit", lambda: not helpers())
-        results[f"submit to running, median of {rounds}"] = f"{statistics.median(times) * 1000:.0f} ms"
 
         system.submit("many")
         system.wait_running("many", 1)
@@ -150,31 +157,24 @@ def measure_system(system: "Bramble | Nomad", log: pathlib.Path, quick: bool) ->
         start = time.monotonic()
         system.scale("many", count)
         system.wait_running("many", count)
-        results[f"scale 1 to {count}, all running"] = f"{time.monotonic() - start:.2f} s"
+        scale_s = time.monotonic() - start
 
-        # The same idle period precedes the figures with tasks.
-        time.sleep(idle_s)
         if len(pids := helpers()) < count:
             raise RuntimeError(f"found only {len(pids)} helper processes for {count} tasks")
-        private = memory_mb(pids, "Private_Clean", "Private_Dirty") / count
-        results[f"private memory of a task's helper processes, mean of {count}"] = f"{private:.2f} MB"
-        total = memory_mb(processes(system.binary, cgroups), "Pss")
-        results[f"memory with {count} tasks, with helper processes (PSS)"] = f"{total:.1f} MB"
-    return results
+        helper_mb = memory_mb(pids, "Private_Clean", "Private_Dirty") / count
+    return Figures(idle[0], idle[1], statistics.median(times) * 1000, scale_s, helper_mb)
 
 
-def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
+def measure(run: Run) -> Iterator[Result]:
     nomad = str(INSTALLED) if INSTALLED.exists() else shutil.which("nomad")
     if not nomad:
-        rows.append(("Nomad", "not installed",
-                     "install micromamba and run `make bench` again, or put `nomad` on PATH"))
-        return
-    version = subprocess.check_output([nomad, "version"], text=True).splitlines()[0]
-    results = []
-    for kind, program in ((Bramble, binary), (Nomad, nomad)):
-        directory = pathlib.Path(root, kind.__name__.lower())
-        directory.mkdir()
-        results.append(measure_system(kind(program, directory), directory / "log", quick))
-    ours, theirs = results
-    rows.append((f"compared with {version}, {TASK_MB} MB per task", "", ""))
-    rows.extend((f"  {name}", value, f"(Nomad {theirs[name]})") for name, value in ours.items())
+        raise Skipped("install micromamba and run `make bench` again, or put `nomad` on PATH")
+    peer = subprocess.check_output([nomad, "version"], text=True).splitlines()[0]
+    own = measure_system(Bramble(run.binary, run.directory("bramble")), run.root / "bramble.log", run.quick)
+    other = measure_system(Nomad(nomad, run.directory("nomad")), run.root / "nomad.log", run.quick)
+    yield ratio("Submission, until the task runs", own.start_ms, other.start_ms, "ms", peer, at_most=0.5)
+    yield ratio("Scaling from 1 to 100 instances", own.scale_s, other.scale_s, "s", peer, at_most=0.5)
+    yield Result("Memory of a node without apps (PSS)", own.idle_mb, "MB", at_most=32,
+                 detail=f"{peer}: {other.idle_mb:.0f} MB")
+    yield Result("Anonymous memory of that node", own.idle_anonymous_mb, "MB", at_most=4)
+    yield Result("Private memory per container", own.helper_mb, "MB", at_most=0.5)

@@ -35,16 +35,11 @@ def wait(what: str, done: Callable[[], object]) -> None:
 @contextlib.contextmanager
 def loopback_only() -> Iterator[None]:
     """Moves this thread to a new network namespace, without the links of earlier benchmarks."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    with open("/proc/thread-self/ns/net") as previous:
-        if libc.unshare(CLONE_NEWNET):
+    with lab.in_network("/proc/thread-self/ns/net"):
+        if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET):
             raise OSError(ctypes.get_errno(), "cannot create a network namespace")
-        try:
-            lab.run("ip", "link", "set", "lo", "up")
-            yield
-        finally:
-            if libc.setns(previous.fileno(), CLONE_NEWNET):
-                raise OSError(ctypes.get_errno(), "cannot return to the benchmark's network namespace")
+        lab.run("ip", "link", "set", "lo", "up")
+        yield
 
 
 def cgroup_layout(name: str) -> tuple[list[pathlib.Path], list[str]]:
@@ -75,6 +70,12 @@ def members(cgroups: list[pathlib.Path]) -> set[int]:
             with contextlib.suppress(OSError):
                 found.update(map(int, pathlib.Path(directory, "cgroup.procs").read_text().split()))
     return found
+
+
+def cpu_seconds(cgroups: list[pathlib.Path]) -> float:
+    """Returns the CPU time of everything that has run in a sandbox."""
+    unified = next(cgroup for cgroup in cgroups if (cgroup / "cgroup.controllers").exists())
+    return int((unified / "cpu.stat").read_text().split()[1]) / 1e6
 
 
 def remove_cgroup(cgroup: pathlib.Path) -> bool:
@@ -141,15 +142,22 @@ class Bramble(Node):
 
     def __init__(self, binary: str, root: pathlib.Path) -> None:
         super().__init__(binary, root, timeout=TIMEOUT_S)
+        root.mkdir(exist_ok=True)
         self.command = self.start_command(*RESOURCES)
+
+    @contextlib.contextmanager
+    def running(self, *options: str) -> Iterator[list[pathlib.Path]]:
+        """Yields the cgroups of the node's sandbox."""
+        with sandbox([*self.command, *options], pathlib.Path(self.log)) as (process, cgroups):
+            wait_until_ready(process, self.is_ready)
+            yield cgroups
 
     def is_ready(self) -> bool:
         return any(agent["connected"] for agent in self.must("GET", "/v1/bramble/agents"))
 
     def prepare(self) -> None:
         busybox_image(f"{self.root}/image.tar")
-        subprocess.run([self.binary, "load", f"{self.root}/image.tar", "--run-dir", f"{self.root}/run"],
-                       check=True, capture_output=True)
+        self.cli("load", f"{self.root}/image.tar")
 
     def submit(self, name: str, image: str = "bench:1") -> None:
         container = {"type": "DOCKER", "docker": {"image": image, "network": "HOST"}}

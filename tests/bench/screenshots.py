@@ -7,6 +7,7 @@ With DIRECTORY, it also writes every view there, in the light and the dark theme
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import pathlib
@@ -14,11 +15,10 @@ import subprocess
 import sys
 import tempfile
 import typing
+from collections.abc import Iterator
 
 from image import busybox_image
 from lab import Lab
-from page import browser
-from volumes import running_on
 
 if typing.TYPE_CHECKING:
     from playwright.sync_api import Browser
@@ -69,6 +69,16 @@ volumes:
 """
 IMAGES = ("shop/web:2.4.0", "shop/api:1.9.2", "shop/worker:1.9.2", "redis:7", "postgres:16", "mosquitto:2",
           "coredns:1.11", "camera:0.8", "photos:3")
+
+
+@contextlib.contextmanager
+def browser() -> Iterator[Browser]:
+    sys.path.insert(0, str(DOCS.parents[1] / "target/conformance/page"))
+    from playwright.sync_api import sync_playwright
+    with sync_playwright() as browsers:
+        chromium = browsers.chromium.launch(executable_path="/usr/bin/chromium", args=["--no-sandbox"])
+        with contextlib.closing(chromium):
+            yield chromium
 
 
 def app(name: str, image: str, command: str = IDLE, **fields: object) -> dict:
@@ -186,9 +196,9 @@ def follow_tutorial(lab: Lab, root: str, chromium: Browser) -> None:
     bramble("restart", "notes")
     lab.wait("the replica", lambda: "moves to" in first.verb_output("node", "what-if", first.name), pause=1)
     lab.wait("the restart", lambda: not first.must("GET", "/v2/deployments"))
-    before = running_on(second, "notes/web")
+    before = second.running_task("notes/web")
     first.unplug()
-    lab.wait("the failover", lambda: running_on(second, "notes/web") not in (None, before), pause=1)
+    lab.wait("the failover", lambda: second.running_task("notes/web") not in (None, before), pause=1)
     url, page = f"http://{second.address}:8080/ui/", chromium.new_page()
     page.goto(url)
     for app_state in ("starting", "down"):

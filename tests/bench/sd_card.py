@@ -45,6 +45,12 @@ def mounted(mount_point: str) -> Iterator[str]:
         daemon.wait()
 
 
+def drop_cache(mount_point: str) -> None:
+    """Makes the next reads as slow as the card, although the host has cached the file that emulates it."""
+    with open(f"{mount_point}.export", "rb") as export:
+        os.posix_fadvise(export.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 @contextmanager
 def as_removable(cards: list[str], tree: str) -> Iterator[None]:
     """Gives new nodes a sysfs in which the cards are removable disks, as real ones would be."""

@@ -5,16 +5,18 @@
 //! members. An image is added to the index only after it has been fully verified.
 
 use super::budget::BudgetError;
-use super::decompress::decompressed_any;
 use super::digest::Digest;
 use super::model::{ConfigFile, DOCUMENT_BYTES_MAX, DocumentError};
 use super::platform::Platform;
 use super::reference::{ImageReference, ReferenceError};
 use super::rootdir::{clean, join};
-use super::store::{Image, Layer, Object, Session, Staged, Store, StoreError, failed};
+use super::store::{
+    Image, Layer, MemberWriter, Object, Session, Staged, Store, StoreError, failed,
+};
 use super::tarstream::{Entry, EntryKind, TarError, TarStream};
 use super::upload::{LINK_PREFIX, UploadScope};
 use super::{docker_save, layout};
+use bramble_decompress::decompressed_any;
 use std::collections::HashMap;
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -297,7 +299,7 @@ impl Archive {
         entry: &Entry,
         buffer: &mut [u8],
     ) -> Result<Staged, ArchiveError> {
-        let mut writer = self.session.stage()?;
+        let mut writer = MemberWriter::new(&self.session, entry.size)?;
         loop {
             let count = match tar.read(buffer) {
                 Ok(0) => return Ok(writer.finish()),
@@ -305,7 +307,7 @@ impl Archive {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(source) => return Err(TarError::reading(&entry.name(), source).into()),
             };
-            writer.write(&buffer[..count], self.session.budget())?;
+            writer.write(&buffer[..count])?;
         }
     }
 

@@ -6,11 +6,11 @@
 //! paths inside the directory (`rootdir`), so a link in the archive cannot point outside it.
 
 use crate::budget::{Budget, BudgetError};
-use crate::decompress::decompressed_any;
 use crate::rootdir::{self, RootDir, clean};
 use crate::tarstream::{Entry, EntryKind, TarStream};
 use crate::unpack::{Purpose, UnpackError, Unpacker};
 use crate::writeback::Submitted;
+use bramble_decompress::decompressed_any;
 use rustix::fs::{CWD, Mode, OFlags};
 use std::fs::File;
 use std::io::{self, BufReader, Read};

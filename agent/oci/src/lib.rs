@@ -6,7 +6,6 @@
 mod archive;
 pub(crate) mod budget;
 mod credentials;
-pub(crate) mod decompress;
 mod digest;
 mod docker_save;
 pub mod extract;

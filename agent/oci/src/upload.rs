@@ -2,9 +2,9 @@
 //! the others. The archive then has a symlink to [`LINK_PREFIX`] and the digest in place of each.
 
 use super::archive::ArchiveError;
-use super::decompress::decompressed_any;
 use super::digest::Digest;
 use super::store::{Object, Partial, Session, Staged, Store};
+use bramble_decompress::decompressed_any;
 use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -10,6 +10,7 @@
 use bramble_core::model::Time;
 use std::fs::File;
 use std::io::Write;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 const PAIR_BYTES: u64 = 16;
@@ -79,14 +80,14 @@ impl IndexWriter {
 /// Looks up times and offsets in an index that may still be growing.
 pub struct IndexReader {
     file: File,
-    /// Consecutive entries around the latest lookup.
-    window: Vec<(u64, Time)>,
+    /// The end of the latest lookup, and the index of its last entry. A sequential reader needs no search.
+    next: Option<(u64, u64)>,
 }
 
 impl IndexReader {
     /// Returns `None` unless `file` is the index of the log with this inode.
     pub fn new(file: File, inode: u64) -> Option<Self> {
-        belongs_to(&file, inode).then_some(Self { file, window: Vec::new() })
+        belongs_to(&file, inode).then_some(Self { file, next: None })
     }
 
     /// Returns the offset of the first line that was written at or after `time`.
@@ -95,17 +96,25 @@ impl IndexReader {
         read_entry(&self.file, index).map(|(offset, _)| offset)
     }
 
-    /// Returns when the line at `offset` was written.
-    pub fn time_of(&mut self, offset: u64) -> Option<Time> {
-        let bounds = self.window.first().zip(self.window.last());
-        if !bounds.is_some_and(|(first, last)| (first.0..last.0).contains(&offset)) {
-            let first = self.partition_point(|(line, _)| line <= offset).checked_sub(1)?;
+    /// Returns the entries that apply to this part of the log. The first may begin before it.
+    pub fn entries_of(&mut self, part: Range<u64>) -> Vec<(u64, Time)> {
+        let first = match self.next {
+            Some((offset, index)) if offset == part.start => index,
+            _ => self.partition_point(|(line, _)| line <= part.start).saturating_sub(1),
+        };
+        let mut entries = Vec::new();
+        // A valid index has at most one entry for each byte.
+        for window in (first..=first + part.end - part.start).step_by(WINDOW_ENTRIES as usize) {
             let mut bytes = [0; (WINDOW_ENTRIES * PAIR_BYTES) as usize];
-            let count = self.file.read_at(&mut bytes, (first + 1) * PAIR_BYTES).ok()?;
-            self.window = bytes[..count].as_chunks().0.iter().map(decode).collect();
+            let count = self.file.read_at(&mut bytes, (window + 1) * PAIR_BYTES).unwrap_or(0);
+            let read = bytes[..count].as_chunks().0.iter().map(decode);
+            entries.extend(read.take_while(|(line, _)| *line < part.end));
+            if first + (entries.len() as u64) < window + WINDOW_ENTRIES {
+                break;
+            }
         }
-        let index = self.window.partition_point(|(line, _)| *line <= offset).checked_sub(1)?;
-        Some(self.window[index].1)
+        self.next = Some((part.end, first + entries.len().saturating_sub(1) as u64));
+        entries
     }
 
     /// Returns the index of the first entry that does not satisfy `is_before`.
@@ -161,6 +170,12 @@ mod tests {
 
     fn reader(file: &NamedTempFile, inode: u64) -> Option<IndexReader> {
         IndexReader::new(file.reopen().unwrap(), inode)
+    }
+
+    impl IndexReader {
+        fn time_of(&mut self, offset: u64) -> Option<Time> {
+            self.entries_of(offset..offset + 1).pop().map(|(_, time)| time)
+        }
     }
 
     #[test]

@@ -26,6 +26,11 @@ impl ChunkCipher {
         Self { name: name.into(), key, count: 0 }
     }
 
+    /// Makes the chunk with this index the next one.
+    pub fn skip_to(&mut self, index: u64) {
+        self.count = index;
+    }
+
     fn seal(&mut self, chunk: &[u8]) -> io::Result<Sealed> {
         self.count += 1;
         self.key.seal(&[&self.name, &self.count.to_string()], chunk).map_err(io::Error::other)

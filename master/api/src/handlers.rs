@@ -329,6 +329,8 @@ handlers! {
     MesosMetrics => |call, _, _| mesos::metrics(call),
     MesosFiles => |call, op, _| mesos::files(call, &op).await,
     MesosState => |call, _, _| mesos::state(call),
+    MesosAgent => |call, op, _| mesos::agent_state(call, &op.what),
+    MesosMonitor => |call, op, _| mesos::statistics(call, &op.what).await,
     MesosMaster => |call, op, _| mesos::get(call, &op),
     MesosProxiedMaster as MesosMaster => |call, op, _| mesos::get(call, &op),
     MesosProxied as MesosMaster => |call, op, _| mesos::get(call, &op),

@@ -65,7 +65,8 @@ class Images:
     def save(self, name: str, layer: bytes) -> None:
         self.archive.unlink(missing_ok=True)
         path = "PATH=/usr/sbin:/usr/bin:/sbin:/bin"
-        save_image(str(self.archive), layer, [name], {"Cmd": IDLE, "Env": [path], **CONFIGS.get(name, {})})
+        settings = {"Cmd": IDLE, "Env": [path], **CONFIGS.get(name, {})}
+        save_image(str(self.archive), [layer], [name], settings)
 
     def push(self, name: str, layer: bytes) -> None:
         self.save(name, layer)

@@ -101,7 +101,8 @@ fn a_scheduler_speaks_protobuf() {
 fn greedy_frameworks_converge_to_their_drf_shares() {
     require_programs(&["python3"]);
     let node = Node::builder().arg("--resources=cpus:9;mem:18000").start();
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/bench/frameworks.py");
+    let script =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/e2e/conformance/mesos/fair_sharing.py");
     let mut command = node.inside("python3");
     command.args(["-B", script, "http://localhost:8080"]);
     println!("{}", succeed(command));

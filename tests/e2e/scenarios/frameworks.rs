@@ -79,6 +79,15 @@ fn tasks_get_images_ports_logs_and_exec_and_outlive_their_scheduler() {
     let sandboxes = node.get("/files/debug");
     let sandbox =
         sandboxes.as_object().unwrap().keys().find(|path| path.contains("/web/")).unwrap();
+    let agent = node.get("/slave(1)/state.json");
+    let executors = agent["frameworks"][0]["executors"].as_array().unwrap();
+    assert!(
+        executors.iter().any(|it| it["tasks"][0]["id"] == "web" && it["directory"] == **sandbox),
+        "{agent}"
+    );
+    let usage = node.get("/monitor/statistics.json");
+    let usage = usage.as_array().unwrap().iter().find(|it| it["executor_id"] == "web").unwrap();
+    assert!(usage["statistics"]["mem_rss_bytes"].as_u64() > Some(0), "{usage}");
     assert_eq!(
         node.get(&format!("/files/read?path={sandbox}/word&offset=1&length=3"))["data"],
         "erv"

@@ -15,13 +15,22 @@ use std::collections::{BTreeMap, BTreeSet};
 const FILE_LINES_MAX: usize = 600;
 
 /// Which of our crates each crate may depend on.
-const IMPORTS: [(&str, &[&str]); 21] = [
+const IMPORTS: [(&str, &[&str]); 22] = [
     ("common/compose", &["bramble-core", "bramble-protocol"]),
     ("common/storage", &["bramble-core", "bramble-protocol"]),
     ("common/core", &[]),
     ("common/protocol", &["bramble-core"]),
     ("common/io", &["bramble-core", "bramble-protocol"]),
-    ("client", &["bramble-core", "bramble-protocol", "bramble-io", "bramble-compose"]),
+    (
+        "client",
+        &[
+            "bramble-core",
+            "bramble-protocol",
+            "bramble-io",
+            "bramble-compose",
+            "bramble-decompress",
+        ],
+    ),
     ("common/net", &["bramble-io", "bramble-storage", "bramble-core", "bramble-protocol"]),
     (
         "agent/runtime",
@@ -78,7 +87,8 @@ const IMPORTS: [(&str, &[&str]); 21] = [
         ],
     ),
     ("image-tools/format", &[]),
-    ("agent/oci", &[]),
+    ("common/decompress", &[]),
+    ("agent/oci", &["bramble-decompress"]),
     ("image-tools/disk", &["bramble-oci", IMAGE_FORMAT]),
     ("image-tools/init", &[IMAGE_FORMAT]),
     ("image-tools/lab", &["bramble-disk", IMAGE_FORMAT]),
@@ -259,7 +269,7 @@ fn replaceable_libraries_are_confined_to_their_modules() {
     offending("sled outside the store modules", sled);
     let containers = uses(&["libcontainer::"], |path| {
         path.contains("/src/")
-            && !path.starts_with("tests/bench/load/")
+            && !path.starts_with("tests/support/load/")
             && !path.starts_with("agent/runtime/src/executor/")
             && !path.starts_with("agent/runtime/src/runtime/")
     });

@@ -26,6 +26,7 @@ mod links;
 mod partial;
 mod parts;
 mod session;
+mod twins;
 
 pub(crate) use async_session::{AsyncSession, Stopped, blocking};
 pub use implied::DirectoryOwner;
@@ -33,6 +34,7 @@ pub use index::{Image, Layer};
 pub(crate) use partial::Partial;
 pub use parts::{Blob, LayerPart, Parts};
 pub(crate) use session::{BlobWriter, Session, Staged, StagedLayer};
+pub(crate) use twins::MemberWriter;
 
 use super::budget::{Budget, BudgetError};
 use super::digest::Digest;

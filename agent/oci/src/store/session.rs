@@ -5,12 +5,12 @@
 
 use super::{Image, Object, Store, StoreError, failed};
 use crate::budget::Budget;
-use crate::decompress::decompressed;
 use crate::digest::{Digest, Hasher, HashingReader};
 use crate::read_ahead::read_ahead;
 use crate::tarstream::TarStream;
 use crate::unpack::{UnpackError, Unpacked, unpack_layer};
 use crate::writeback::Submitted;
+use bramble_decompress::decompressed;
 use parking_lot::Mutex;
 use std::fs::File;
 use std::io::{self, Read, Write};

@@ -107,25 +107,19 @@ impl LogSegment {
         Ok(first.is_some())
     }
 
-    /// Like [`Self::read`], but prefixes each line with its time if `stamps` is set.
-    fn read_stamped(&mut self, stamps: &mut Option<LineState>) -> Result<Vec<u8>, LogError> {
-        let chunk = self.read()?;
-        let Some(LineState { mid_line }) = stamps.as_mut().filter(|_| !chunk.is_empty()) else {
-            return Ok(chunk);
-        };
-        let mut offset = self.position()? - chunk.len() as u64;
-        let mut index = self.index();
-        let mut stamped = Vec::with_capacity(chunk.len() * 2);
-        for line in chunk.split_inclusive(|byte| *byte == b'\n') {
-            if !*mid_line && let Some(time) = index.as_mut().and_then(|index| index.time_of(offset))
-            {
-                stamped.extend(timestamp::format(time).bytes().chain(*b" "));
-            }
-            stamped.extend(line);
-            *mid_line = !line.ends_with(b"\n");
-            offset += line.len() as u64;
+    /// Like [`Self::read`], and optionally looks up the times of the lines.
+    fn read_chunk(&mut self, with_times: bool) -> Result<Chunk, LogError> {
+        let mut chunk = Chunk { bytes: self.read()?, times: Vec::new() };
+        if with_times && !chunk.bytes.is_empty() {
+            let end = self.position()?;
+            let start = end - chunk.bytes.len() as u64;
+            let entries =
+                self.index().map(|index| index.entries_of(start..end)).unwrap_or_default();
+            let relative =
+                |(offset, time): (u64, Time)| (offset.saturating_sub(start) as usize, time);
+            chunk.times = entries.into_iter().map(relative).collect();
         }
-        Ok(stamped)
+        Ok(chunk)
     }
 
     /// Reads from the current position, and returns nothing at EOF. A truncated file is reread from
@@ -178,6 +172,35 @@ impl LogSegment {
     fn failed(&self, source: io::Error) -> LogError {
         LogError::Read { path: self.path.clone(), source }
     }
+}
+
+/// Consecutive bytes of a log.
+#[derive(Default)]
+pub struct Chunk {
+    pub bytes: Vec<u8>,
+    /// The offsets in `bytes` from which each time applies.
+    times: Vec<(usize, Time)>,
+}
+
+impl Chunk {
+    /// Splits the bytes where their time changes.
+    pub fn runs(&self) -> impl Iterator<Item = (Option<Time>, &[u8])> {
+        let (mut start, mut time) = (0, None);
+        let ends = self.times.iter().copied().chain([(self.bytes.len(), Time(0))]);
+        ends.filter_map(move |(offset, next)| {
+            // The task can write an index that is out of order.
+            let run = (time.replace(next), &self.bytes[start..offset.max(start)]);
+            start += run.1.len();
+            (!run.1.is_empty()).then_some(run)
+        })
+    }
+}
+
+/// A place in a log that stays valid while the log grows or is rotated.
+#[derive(Clone, Copy)]
+pub struct Position {
+    inode: u64,
+    offset: u64,
 }
 
 /// Whether the last chunk ended within a line, which then needs no second timestamp.
@@ -248,12 +271,55 @@ impl LogReader {
         self.stamps = Some(LineState::default());
     }
 
+    /// Returns where a new reader starts, unless that is the beginning of the log.
+    pub fn start(&mut self) -> Option<Position> {
+        let mut segments = [&mut self.active, &mut self.rotated].into_iter().flatten();
+        segments.find_map(|segment| {
+            let offset = segment.position().ok().filter(|offset| *offset > 0)?;
+            Some(Position { inode: segment.inode, offset })
+        })
+    }
+
+    /// Makes a new reader skip to the [`Self::start`] of another.
+    ///
+    /// # Errors
+    /// A file cannot be read.
+    pub fn skip_to(&mut self, position: Position) -> Result<(), LogError> {
+        if self.active.as_ref().is_some_and(|active| active.inode == position.inode) {
+            self.rotated = None;
+        }
+        let mut segments = [&mut self.rotated, &mut self.active].into_iter().flatten();
+        let segment = segments.find(|segment| segment.inode == position.inode);
+        segment.map_or(Ok(()), |segment| segment.seek(position.offset))
+    }
+
     /// Returns the next chunk, or nothing at the end of the log. Call again later to follow the
     /// log.
     ///
     /// # Errors
     /// A file cannot be read.
     pub fn read(&mut self) -> Result<Vec<u8>, LogError> {
+        let chunk = self.read_chunk(self.stamps.is_some())?;
+        let Some(LineState { mid_line }) = &mut self.stamps else { return Ok(chunk.bytes) };
+        let mut stamped = Vec::with_capacity(chunk.bytes.len() * 2);
+        for (time, run) in chunk.runs() {
+            let stamp = time.map(|time| timestamp::format(time) + " ").unwrap_or_default();
+            for line in run.split_inclusive(|byte| *byte == b'\n') {
+                if !*mid_line {
+                    stamped.extend_from_slice(stamp.as_bytes());
+                }
+                stamped.extend_from_slice(line);
+                *mid_line = !line.ends_with(b"\n");
+            }
+        }
+        Ok(stamped)
+    }
+
+    /// Like [`Self::read`], but the times are optional and separate from the text.
+    ///
+    /// # Errors
+    /// A file cannot be read.
+    pub fn read_chunk(&mut self, with_times: bool) -> Result<Chunk, LogError> {
         if let Some(time) = self.since {
             let current = LogSegment::open(&self.current)?;
             let inode =
@@ -263,13 +329,13 @@ impl LogReader {
             }
             self.skip_before(time)?;
             if self.since.is_some() {
-                return Ok(Vec::new());
+                return Ok(Chunk::default());
             }
         }
         if let Some(rotated) = &mut self.rotated {
-            let bytes = rotated.read_stamped(&mut self.stamps)?;
-            if !bytes.is_empty() {
-                return Ok(bytes);
+            let chunk = rotated.read_chunk(with_times)?;
+            if !chunk.bytes.is_empty() {
+                return Ok(chunk);
             }
             self.rotated = None;
         }
@@ -280,18 +346,14 @@ impl LogReader {
             (new, _) => new,
         };
         if let Some(part) = &mut self.active {
-            let bytes = part.read_stamped(&mut self.stamps)?;
-            if !bytes.is_empty() || new_segment.is_none() {
-                return Ok(bytes);
+            let chunk = part.read_chunk(with_times)?;
+            if !chunk.bytes.is_empty() || new_segment.is_none() {
+                return Ok(chunk);
             }
         }
         match new_segment {
-            Some(mut part) => {
-                let bytes = part.read_stamped(&mut self.stamps)?;
-                self.active = Some(part);
-                Ok(bytes)
-            }
-            None => Ok(Vec::new()),
+            Some(part) => self.active.insert(part).read_chunk(with_times),
+            None => Ok(Chunk::default()),
         }
     }
 }

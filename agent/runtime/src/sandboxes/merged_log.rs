@@ -1,16 +1,18 @@
 //! Reads the logs of many tasks in time order. Only logs that overlap in time are open at once.
 
+use super::log::Position;
 use super::{LogReader, SandboxError, Sandboxes};
 use bramble_core::model::{TaskId, Time};
-use bramble_protocol::logs::{LineSplitter, LogLine, LogQuery};
+use bramble_protocol::logs::{LineSplitter, LogBatch, LogLine, LogQuery, LogSource, earliest};
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::BinaryHeap;
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// A batch ends at this many bytes of text, or lines.
-const BATCH_BYTES: usize = 32 * 1024;
-const BATCH_LINES: usize = 256;
+/// A batch ends once it has this many bytes.
+const BATCH_BYTES: usize = 96 * 1024;
+/// A search for the last matches looks at this many times as many lines, before it reads a whole log.
+const SEARCH_WINDOWS: [u32; 2] = [8, 128];
 /// A longer tail applies to each log on its own.
 const MERGED_TAIL_MAX: u32 = 100_000;
 /// How far a file's modification time may be behind the time of its last line, in milliseconds.
@@ -29,61 +31,104 @@ struct Selection {
     sandbox: PathBuf,
     is_stderr: bool,
     tail: Option<u32>,
+    /// A search needs no lines before this position.
+    start: Option<Position>,
     /// The number of matching lines to omit.
     skip: usize,
 }
 
+impl Selection {
+    fn file_name(&self) -> &'static str {
+        if self.is_stderr { "stderr" } else { "stdout" }
+    }
+
+    /// Skips the beginning of the log if its end has enough matches.
+    fn narrow_search(&mut self, query: &LogQuery, matches: u32) {
+        for window in SEARCH_WINDOWS {
+            let reader = LogReader::open(&self.sandbox, self.file_name(), Some(matches * window));
+            let Some(start) = reader.ok().and_then(|mut reader| reader.start()) else { return };
+            let (narrowed, mut count) = (Self { start: Some(start), ..self.clone() }, 0);
+            Cursor::open(narrowed, query).for_existing_lines(query, |_| count += 1);
+            if count >= matches {
+                self.start = Some(start);
+                return;
+            }
+        }
+    }
+}
+
 struct Cursor {
-    selection: Selection,
+    source: LogSource,
     /// `None` at the end. A log that its task has made unreadable ends early.
     reader: Option<LogReader>,
     splitter: LineSplitter,
-    lines: VecDeque<LogLine>,
+    /// The time of the latest line, which also applies to following lines without one.
+    time: Time,
+    skip: usize,
+    lines: LogBatch,
     scanned_bytes: usize,
 }
 
 impl Cursor {
     fn open(selection: Selection, query: &LogQuery) -> Self {
-        let name = if selection.is_stderr { "stderr" } else { "stdout" };
-        let reader =
-            LogReader::open(&selection.sandbox, name, selection.tail).and_then(|mut reader| {
-                reader.enable_timestamps();
-                query.since.map_or(Ok(()), |time| reader.skip_before(time)).map(|()| reader)
-            });
+        let name = selection.file_name();
+        let Selection { task, sandbox, is_stderr, tail, start, skip } = selection;
+        let reader = LogReader::open(&sandbox, name, tail).and_then(|mut reader| {
+            start.map_or(Ok(()), |position| reader.skip_to(position))?;
+            query.since.map_or(Ok(()), |time| reader.skip_before(time)).map(|()| reader)
+        });
         // A log has no index if the disk was full, and would then precede all others.
-        let modified =
-            selection.sandbox.join(name).symlink_metadata().and_then(|log| log.modified());
-        let splitter = LineSplitter::new(selection.task.clone(), selection.is_stderr)
-            .undated_at(modified.map_or(Time(0), unix_time));
-        Self { selection, reader: reader.ok(), splitter, lines: VecDeque::new(), scanned_bytes: 0 }
+        let modified = sandbox.join(name).symlink_metadata().and_then(|log| log.modified());
+        Self {
+            source: LogSource { task, is_stderr, node: String::new() },
+            reader: reader.ok(),
+            splitter: LineSplitter::default(),
+            time: modified.map_or(Time(0), unix_time),
+            skip,
+            lines: LogBatch::default(),
+            scanned_bytes: 0,
+        }
     }
 
     /// Reads until there is a line. Unless the log `may_grow`, its current end is final.
     fn fill(&mut self, query: &LogQuery, may_grow: bool) {
-        while let Some(reader) = self.reader.as_mut().filter(|_| self.lines.is_empty()) {
-            let bytes = reader.read().unwrap_or_default();
-            self.scanned_bytes += bytes.len();
-            if bytes.is_empty() && may_grow {
+        while self.lines.is_empty()
+            && let Some(reader) = &mut self.reader
+        {
+            let chunk = reader.read_chunk(true).unwrap_or_default();
+            self.scanned_bytes += chunk.bytes.len();
+            if chunk.bytes.is_empty() && may_grow {
                 self.scanned_bytes = 0;
                 return;
             }
-            let mut lines = self.splitter.push(&bytes);
-            if bytes.is_empty() || self.scanned_bytes > SCAN_BYTES_MAX {
-                lines.extend(self.splitter.flush());
+            let mut add = |at, text: &[u8]| {
+                let line = LogLine { source: &self.source, at, text };
+                match self.skip {
+                    _ if !query.admits(line) => {}
+                    0 => self.lines.push(line),
+                    _ => self.skip -= 1,
+                }
+            };
+            for (time, run) in chunk.runs() {
+                self.time = time.unwrap_or(self.time);
+                self.splitter.push(run, |text| add(self.time, text));
+            }
+            if chunk.bytes.is_empty() || self.scanned_bytes > SCAN_BYTES_MAX {
+                self.splitter.flush(|text| add(self.time, text));
                 self.reader = None;
             }
-            lines.retain(|line| query.admits(line));
-            let skipped = self.selection.skip.min(lines.len());
-            self.selection.skip -= skipped;
-            self.lines.extend(lines.drain(skipped..));
         }
     }
 
-    fn existing_lines(mut self, query: &LogQuery) -> impl Iterator<Item = LogLine> {
-        std::iter::from_fn(move || {
+    fn for_existing_lines(mut self, query: &LogQuery, mut visit: impl FnMut(LogLine<'_>)) {
+        while self.reader.is_some() {
             self.fill(query, false);
-            self.lines.pop_front()
-        })
+            std::mem::take(&mut self.lines).iter().for_each(&mut visit);
+        }
+    }
+
+    fn next_time(&self) -> Option<Time> {
+        self.lines.front().map(|line| line.at)
     }
 }
 
@@ -113,11 +158,12 @@ impl MergedLog {
         for selector in selectors {
             let tasks = Vec::from_iter(all.extract_if(.., |task| selector.matches(task)));
             for selection in log.select(sandboxes, &tasks) {
-                let cursor = Cursor::open(selection.clone(), &log.query);
+                let mut cursor = Cursor::open(selection.clone(), &log.query);
                 if (log.is_active)(&selection.task) {
                     log.open.push(cursor);
-                } else if let Some(first) = cursor.existing_lines(&log.query).next() {
-                    log.waiting.push((first.at, selection));
+                } else {
+                    cursor.fill(&log.query, false);
+                    log.waiting.extend(cursor.next_time().map(|time| (time, selection)));
                 }
             }
             log.tasks.extend(tasks);
@@ -152,11 +198,20 @@ impl MergedLog {
             for is_stderr in query.streams() {
                 let (sandbox, tail) =
                     (sandboxes.sandboxes.join(task.as_str()), query.tail.filter(|_| !is_filtered));
-                let mut selection =
-                    Selection { task: task.clone(), sandbox, is_stderr, tail, skip: 0 };
+                let mut selection = Selection {
+                    task: task.clone(),
+                    sandbox,
+                    is_stderr,
+                    tail,
+                    start: None,
+                    skip: 0,
+                };
                 if let Some(total) = total {
+                    if is_filtered {
+                        selection.narrow_search(query, total as u32);
+                    }
                     let mut starts_line = true;
-                    for line in Cursor::open(selection.clone(), query).existing_lines(query) {
+                    Cursor::open(selection.clone(), query).for_existing_lines(query, |line| {
                         if std::mem::replace(&mut starts_line, line.text.ends_with(b"\n"))
                             || is_filtered
                         {
@@ -166,7 +221,7 @@ impl MergedLog {
                         if last.len() > total {
                             last.pop();
                         }
-                    }
+                    });
                     selection.tail = tail.and(Some(0));
                 }
                 selections.push(selection);
@@ -182,23 +237,19 @@ impl MergedLog {
     }
 
     /// Returns the next lines, or none if there are no more at the moment.
-    pub fn read(&mut self) -> Vec<LogLine> {
+    pub fn read(&mut self) -> LogBatch {
         let Self { query, is_active, waiting, open, .. } = self;
         // The task's state is checked before the read, so that the read includes the last lines of an exited task.
         let fill = |cursor: &mut Cursor| {
             if cursor.lines.is_empty() {
-                cursor.fill(query, query.follow && is_active(&cursor.selection.task))
+                cursor.fill(query, query.follow && is_active(&cursor.source.task))
             }
         };
         open.iter_mut().for_each(fill);
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        while bytes < BATCH_BYTES && batch.len() < BATCH_LINES {
+        let mut batch = LogBatch::default();
+        while batch.bytes() < BATCH_BYTES {
             open.retain(|cursor| cursor.reader.is_some() || !cursor.lines.is_empty());
-            let next = open
-                .iter()
-                .enumerate()
-                .filter_map(|(index, cursor)| Some((cursor.lines.front()?.at, index)))
-                .min();
+            let (next, second) = earliest(open.iter().map(Cursor::next_time));
             if let Some((_, selection)) =
                 waiting.pop_if(|(first, _)| next.is_none_or(|(time, _)| *first <= time))
             {
@@ -208,7 +259,8 @@ impl MergedLog {
                 continue;
             }
             let Some(cursor) = next.map(|(_, index)| &mut open[index]) else { break };
-            batch.extend(cursor.lines.pop_front().inspect(|line| bytes += line.text.len()));
+            let limit = second.into_iter().chain(waiting.last().map(|(first, _)| *first)).min();
+            cursor.lines.move_to(&mut batch, limit);
             cursor.scanned_bytes = 0;
             fill(cursor);
         }
@@ -242,7 +294,26 @@ mod tests {
     }
 
     fn text(log: &mut MergedLog) -> String {
-        String::from_utf8(log.read().into_iter().flat_map(|line| line.text).collect()).unwrap()
+        String::from_utf8(log.read().iter().flat_map(|line| line.text).copied().collect()).unwrap()
+    }
+
+    #[test]
+    fn a_search_finds_the_last_matches_however_far_back_they_are() {
+        let data = tempfile::tempdir().unwrap();
+        let sandboxes = Sandboxes::open(data.path(), data.path()).unwrap();
+        let lines = Vec::from_iter((0..2000).map(|number| format!("<{number}>\n")));
+        for (time, part) in (1..).zip(lines.chunks(3)) {
+            write(&sandboxes, "web.instance-a._app.1", "stdout", time, &part.concat());
+        }
+        for search in ["<", "9>", "00>", "<7>", "none"] {
+            let tasks = vec![TaskSelector::of_app(&AppId::new("/web"))];
+            let query =
+                LogQuery { tasks, tail: Some(3), text: Some(search.into()), ..<_>::default() };
+            let mut log = MergedLog::open(&sandboxes, query, Box::new(|_| false)).unwrap();
+            let matches =
+                Vec::from_iter(lines.iter().filter(|line| line.contains(search)).cloned());
+            assert_eq!(text(&mut log), matches[matches.len().saturating_sub(3)..].concat());
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use crate::sandboxes::{MergedLog, Sandboxes};
 use bramble_core::converge::ObservedState;
 use bramble_core::model::{TaskId, Time};
 use bramble_net::write_frame;
-use bramble_protocol::logs::{LogFrame, LogQuery};
+use bramble_protocol::logs::{LogFrame, LogLine, LogQuery, SingleLine};
 use bramble_protocol::message::StreamReply;
 use std::path::Path;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ pub(super) async fn serve_query(
 ) -> Result<(), StreamError> {
     // A search may take longer than the master waits for the reply.
     write_frame(send, &StreamReply::Ready).await?;
-    let follows = query.follow;
+    let (follows, reads_batches) = (query.follow, query.reads_batches);
     let is_active = Box::new(move |id: &TaskId| is_active(&task_states, id));
     let mut log = blocking(move || MergedLog::open(&sandboxes, query, is_active)).await??;
     let mut covered = Some(if follows { std::mem::take(&mut log.tasks) } else { Vec::new() });
@@ -74,7 +74,18 @@ pub(super) async fn serve_query(
         let lines;
         (lines, log) = blocking(move || (log.read(), log)).await?;
         if !lines.is_empty() {
-            write_frame(send, &LogFrame::Lines(lines)).await?;
+            let single = |LogLine { source, at, text }: LogLine<'_>| SingleLine {
+                task: source.task.clone(),
+                is_stderr: source.is_stderr,
+                at,
+                text: text.into(),
+            };
+            let frame = if reads_batches {
+                LogFrame::Batch(lines)
+            } else {
+                LogFrame::Lines(lines.iter().map(single).collect())
+            };
+            write_frame(send, &frame).await?;
         } else if let Some(tasks) = covered.take() {
             write_frame(send, &LogFrame::CaughtUp(tasks)).await?;
         } else if log.is_finished() {

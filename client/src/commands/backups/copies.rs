@@ -241,7 +241,7 @@ fn note_previous(item: &DataItem, previous: Option<&str>) {
 
 impl Copy {
     async fn upload(&self, client: &Client) -> Result<()> {
-        self.source.check(&self.saved)?;
+        self.source.file(&self.saved)?;
         match &self.target.item {
             DataItem::Volume(name)
                 if self.target.awaits_restore && !still_waits(client, name).await? =>

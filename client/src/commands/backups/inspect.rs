@@ -2,7 +2,7 @@
 
 use super::args::PlaceArgs;
 use super::source::{Backups, Source};
-use super::{copies, report};
+use super::{copies, excerpt, report};
 use crate::api::Client;
 use crate::commands::args::{GlobalArgs, name};
 use crate::output::{note, print, print_json};
@@ -14,7 +14,7 @@ use clap::Args;
 use http_body_util::BodyExt;
 use indicatif::ProgressBar;
 use serde_json::json;
-use std::io::Write;
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -88,6 +88,40 @@ async fn read(
     Ok(())
 }
 
+/// Like [`read`], but may omit the members that are not at or below `paths`.
+async fn read_excerpt(
+    client: &Client,
+    copy: &copies::Copy,
+    paths: &[String],
+    mut output: impl Write,
+) -> Result<()> {
+    let Some(mut file) = copy.source.file(&copy.saved)? else {
+        let mut item = copy.saved.clone();
+        let is_common = |directory: &&Path| {
+            paths.iter().all(|path| {
+                Path::new(path).parent().is_some_and(|parent| parent.starts_with(directory))
+            })
+        };
+        let common = Path::new(&paths[0]).ancestors().find(is_common).and_then(Path::to_str);
+        if let Some(common) = common.map(|common| format!("/{common}"))
+            && !item.is_archive
+            && !excerpt::is_pattern(&common)
+            && Path::new(&common).starts_with(&item.path)
+        {
+            item.path = common;
+        }
+        return read(client, &copy.source, &item, output).await;
+    };
+    for range in excerpt::ranges(&mut file, paths)? {
+        file.seek(SeekFrom::Start(range.start))?;
+        match io::copy(&mut file.by_ref().take(range.end - range.start), &mut output) {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,
+            copied => copied?,
+        };
+    }
+    Ok(())
+}
+
 pub(super) async fn verify(client: &Client, global: &GlobalArgs, place: &PlaceArgs) -> Result<u8> {
     let mut damage = Vec::new();
     if place.from.is_none() {
@@ -117,11 +151,19 @@ pub(super) async fn verify(client: &Client, global: &GlobalArgs, place: &PlaceAr
 }
 
 /// Passes a copy to the system's tar, which knows sparse files, devices and attributes.
-async fn run_tar(client: &Client, copy: &copies::Copy, tar: &mut Command) -> Result<()> {
+async fn run_tar(
+    client: &Client,
+    copy: &copies::Copy,
+    tar: &mut Command,
+    paths: &[String],
+) -> Result<()> {
     note!("reading {} as of {}", copy.saved, copy.source.made_at());
-    let mut child = tar.stdin(Stdio::piped()).spawn().context("failed to run tar")?;
+    let mut child = tar.args(paths).stdin(Stdio::piped()).spawn().context("failed to run tar")?;
     let input = child.stdin.take().context("tar has no input")?;
-    let sent = read(client, &copy.source, &copy.saved, input).await;
+    let sent = match paths {
+        [] => read(client, &copy.source, &copy.saved, input).await,
+        paths => read_excerpt(client, copy, paths, input).await,
+    };
     let status = child.wait()?;
     sent?;
     ensure!(status.success(), "tar has ended with {status}");
@@ -133,7 +175,9 @@ pub(super) async fn files(client: &Client, global: &GlobalArgs, args: &FilesArgs
     let (backups, list) = args.choice.open(client).await?;
     if let Some(item) = &args.item {
         let copy = copies::find_one(&backups, &list, &item_name(client, item).await?).await?;
-        return run_tar(client, &copy, Command::new("tar").args(["-tvf", "-"])).await.map(|()| 0);
+        return run_tar(client, &copy, Command::new("tar").args(["-tvf", "-"]), &[])
+            .await
+            .map(|()| 0);
     }
     let source = backups.source(&backups.entries[0]).await?;
     note!("the backup of {}", source.made_at());
@@ -193,12 +237,12 @@ pub(super) async fn extract(client: &Client, args: &ExtractArgs) -> Result<u8> {
             .then(|| format!("--strip-components={}", root.matches('/').count())),
     );
     let host_path = format!("{}/", copy.saved.name.trim_end_matches('/'));
-    tar.args(files.iter().map(|file| {
+    let paths = Vec::from_iter(files.iter().map(|file| {
         let absolute = file.strip_prefix(&host_path).filter(|_| file.starts_with('/'));
         let file = absolute.unwrap_or(file.trim_start_matches(&root));
         format!("{root}{}", file.trim_start_matches("./").trim_matches('/'))
     }));
-    run_tar(client, &copy, &mut tar)
+    run_tar(client, &copy, &mut tar, &paths)
         .await
         .with_context(|| format!("the files in {} are incomplete", to.display()))?;
     if let Some(name) =

@@ -4,6 +4,7 @@ mod args;
 mod confirm;
 mod copies;
 mod directory;
+mod excerpt;
 mod full;
 mod inspect;
 mod leader_restores;

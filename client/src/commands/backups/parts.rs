@@ -142,7 +142,7 @@ pub(super) async fn restore(
     }
     check_space(&found.copies).await?;
     if !resumes && !found.copies.is_empty() {
-        found.copies.iter().try_for_each(|copy| copy.source.check(&copy.saved))?;
+        found.copies.iter().try_for_each(|copy| copy.source.file(&copy.saved).map(drop))?;
         for copy in &found.copies {
             note!("{} returns to {}", copy.target.item, copy.source.made_at());
         }

@@ -112,7 +112,7 @@ impl Restore<'_> {
     }
 
     async fn everything(&self, global: &GlobalArgs, args: &RestoreArgs) -> Result<u8> {
-        self.source.contents.items.iter().try_for_each(|item| self.source.check(item))?;
+        self.source.contents.items.iter().try_for_each(|item| self.source.file(item).map(drop))?;
         // The new cluster has no use for the old one's keys.
         let state =
             backup::write(&Backup { ca_key: None, join_token: None, ..self.state.clone() })?;

@@ -6,7 +6,7 @@ use bramble_io::sealed_file::{CHUNK_BYTES, ChunkCipher, SealedWriter};
 use bramble_protocol::backup::BackupItem;
 use bytes::{Bytes, BytesMut};
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -19,7 +19,10 @@ pub(super) struct ItemReader {
     file: File,
     path: PathBuf,
     cipher: ChunkCipher,
-    remaining: u64,
+    length: u64,
+    position: u64,
+    /// The plaintext of the chunk that was read last, with its index.
+    chunk: Option<(u64, Bytes)>,
     buffer: BytesMut,
 }
 
@@ -61,26 +64,62 @@ impl ItemReader {
             file,
             path,
             cipher: ChunkCipher::new(&item.path, key),
-            remaining: item.bytes,
+            length: item.bytes,
+            position: 0,
+            chunk: None,
             buffer: BytesMut::new(),
         })
     }
 
-    pub fn read(&mut self) -> Result<Option<Bytes>> {
-        let length = usize::try_from(self.remaining)
-            .map_or(CHUNK_BYTES, |remaining| remaining.min(CHUNK_BYTES));
-        if length == 0 {
+    /// Returns up to `limit` of the next bytes, or `None` at the end.
+    pub fn next_bytes(&mut self, limit: usize) -> Result<Option<Bytes>> {
+        if self.position >= self.length {
             return Ok(None);
         }
+        let index = self.position / CHUNK_BYTES as u64;
+        let cached = self.chunk.take().filter(|(cached, _)| *cached == index);
+        let chunk = cached.map_or_else(|| self.decrypt(index), |(_, chunk)| Ok(chunk))?;
+        let start = (self.position % CHUNK_BYTES as u64) as usize;
+        let bytes = chunk.slice(start..chunk.len().min(start + limit));
+        self.position += bytes.len() as u64;
+        self.chunk = Some((index, chunk));
+        Ok(Some(bytes))
+    }
+
+    fn decrypt(&mut self, index: u64) -> Result<Bytes> {
+        let length = (self.length - index * CHUNK_BYTES as u64).min(CHUNK_BYTES as u64) as usize;
         let Self { file, path, cipher, .. } = self;
         // The last chunk's memory is reused if it has been sent.
         self.buffer.resize(length + SealingKey::OVERHEAD_BYTES, 0);
-        file.read_exact(&mut self.buffer)
+        let start = index * (CHUNK_BYTES + SealingKey::OVERHEAD_BYTES) as u64;
+        file.seek(SeekFrom::Start(start))
+            .and_then(|_| file.read_exact(&mut self.buffer))
             .with_context(|| format!("failed to read {}", path.display()))?;
+        cipher.skip_to(index);
         let plaintext = cipher.open(&mut self.buffer).ok();
         let plaintext = plaintext.with_context(|| format!("{} is damaged", path.display()))?;
-        self.remaining -= length as u64;
-        Ok(Some(self.buffer.split().freeze().slice(plaintext)))
+        Ok(self.buffer.split().freeze().slice(plaintext))
+    }
+}
+
+impl Read for ItemReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let bytes = self
+            .next_bytes(buffer.len())
+            .map_err(|error| io::Error::other(format!("{error:#}")))?;
+        bytes.as_deref().unwrap_or_default().read(buffer)
+    }
+}
+
+impl Seek for ItemReader {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        let position = match to {
+            SeekFrom::Start(position) => Some(position),
+            SeekFrom::Current(offset) => self.position.checked_add_signed(offset),
+            SeekFrom::End(offset) => self.length.checked_add_signed(offset),
+        };
+        self.position = position.ok_or(io::ErrorKind::InvalidInput)?;
+        Ok(self.position)
     }
 }
 
@@ -103,7 +142,8 @@ mod tests {
                 let item = BackupItem::new(ItemKind::Volume, "db", "pi");
                 let item = BackupItem { path: name.into(), bytes: length as u64, ..item };
                 let mut reader = ItemReader::open(directory.path(), &item, key.clone())?;
-                std::iter::from_fn(|| reader.read().transpose()).collect::<Result<Vec<Bytes>>>()
+                std::iter::from_fn(|| reader.next_bytes(99_999).transpose())
+                    .collect::<Result<Vec<Bytes>>>()
             };
             let error = |name, file| read(name, file).unwrap_err().to_string();
             let file = std::fs::read(directory.path().join("a")).unwrap();

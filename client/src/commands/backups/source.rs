@@ -8,6 +8,7 @@ use crate::output::note;
 use anyhow::{Context, Result, bail, ensure};
 use bramble_io::SealingKey;
 use bramble_io::backup::{Backup, is_sealed, open};
+use bramble_io::sealed_file::CHUNK_BYTES;
 use bramble_protocol::backup::{
     BackupContents, BackupItem, ItemFailure, RepositoryRequest, STATE_FILE, StoredBackup,
     backup_time, restic_host,
@@ -248,11 +249,13 @@ impl Source {
         bramble_protocol::timestamp::format(self.contents.started_at)
     }
 
-    /// Checks that an item's file is present and has its full length.
-    pub fn check(&self, item: &BackupItem) -> Result<()> {
-        self.files.as_ref().map_or(Ok(()), |(directory, key)| {
-            ItemReader::open(directory, item, key.clone()).map(drop)
-        })
+    /// Opens an item's file, and checks that it has its full length. Returns `None` for a repository.
+    pub fn file(&self, item: &BackupItem) -> Result<Option<ItemReader>> {
+        let file = self
+            .files
+            .as_ref()
+            .map(|(directory, key)| ItemReader::open(directory, item, key.clone()));
+        file.transpose()
     }
 
     /// Returns the tar archive of an item.
@@ -262,10 +265,11 @@ impl Source {
         item: &BackupItem,
         bar: &ProgressBar,
     ) -> Result<Body> {
-        if let Some((directory, key)) = &self.files {
-            let mut reader = ItemReader::open(directory, item, key.clone())?;
+        if let Some(mut reader) = self.file(item)? {
             return Ok(body(
-                stream::iter(std::iter::from_fn(move || reader.read().transpose())),
+                stream::iter(std::iter::from_fn(move || {
+                    reader.next_bytes(CHUNK_BYTES).transpose()
+                })),
                 bar.clone(),
             ));
         }

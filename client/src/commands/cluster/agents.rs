@@ -127,6 +127,12 @@ async fn devices(client: &Client, global: &GlobalArgs, agent: Option<String>) ->
         Some(agent) => client.call(op::GetAgent::new(&agent)).await?.into_list(),
     };
     let Some(agents) = global.print_or_parse(response)? else { return Ok(0) };
+    for agent in agents.iter().filter(|agent| !agent.connected) {
+        crate::output::note!(
+            "{} is not connected to a leader, so its devices are unknown",
+            agent.name
+        );
+    }
     let mut table = Table::new(&["AGENT", "DEVICE", "ALIASES", "TASKS"]);
     for (agent, device) in agents.iter().flat_map(|a| a.devices.iter().map(move |d| (a, d))) {
         let (first, aliases) =

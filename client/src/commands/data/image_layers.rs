@@ -4,13 +4,14 @@
 use super::upload::{UploadInterrupted, progress_bar, upload_image};
 use crate::api::{Body, Client, ClientError};
 use crate::output::note;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use bramble_decompress::{decompressed_any, is_compressed};
 use bramble_protocol::native::UPLOAD_LINK_PREFIX;
 use bramble_protocol::operations as op;
 use bytes::Bytes;
 use digest_io::HashWriter;
 use flate2::Compression;
-use flate2::read::{GzEncoder, MultiGzDecoder};
+use flate2::read::GzEncoder;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use indicatif::ProgressBar;
@@ -25,8 +26,7 @@ use tempfile::{NamedTempFile, TempPath};
 /// A smaller member stays in the archive.
 const LAYER_BYTES_MIN: u64 = 8 * 1024;
 const CHUNK_BYTES: u64 = 64 * 1024;
-const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
-const ZSTD_MAGIC: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
+
 /// The delays between attempts without progress. They cover the minute that a router takes to restart.
 const RETRY_DELAYS_S: [u64; 6] = [1, 2, 5, 10, 20, 30];
 
@@ -37,9 +37,9 @@ pub(super) struct Spooled {
 }
 
 impl Spooled {
-    /// Copies a pipe, or decompresses gzip. `-` is standard input.
+    /// Copies a pipe, or decompresses a file. `-` is standard input.
     pub fn open(path: &Path) -> Result<Self> {
-        let source: Box<dyn Read> = if path.as_os_str() == "-" {
+        let source: Box<dyn Read + Send> = if path.as_os_str() == "-" {
             Box::new(io::stdin())
         } else {
             Box::new(
@@ -48,16 +48,11 @@ impl Spooled {
         };
         let mut source = BufReader::new(source);
         let failed = || format!("failed to read {}", path.display());
-        let is_gzip = source.fill_buf().with_context(failed)?.starts_with(GZIP_MAGIC);
-        if path.is_file() && !is_gzip {
+        if path.is_file() && !is_compressed(source.fill_buf().with_context(failed)?) {
             return Ok(Self { path: path.into(), _temporary: None });
         }
         let mut copy = NamedTempFile::new().context("failed to create a temporary file")?;
-        let copied = if is_gzip {
-            io::copy(&mut MultiGzDecoder::new(source), &mut copy)
-        } else {
-            io::copy(&mut source, &mut copy)
-        };
+        let copied = decompressed_any(source).and_then(|mut plain| io::copy(&mut plain, &mut copy));
         copied.with_context(|| {
             format!("failed to copy {} to {}", path.display(), copy.path().display())
         })?;
@@ -81,8 +76,8 @@ pub(super) struct Split<'a> {
 }
 
 impl<'a> Split<'a> {
-    /// Fails for anything but an uncompressed image archive. The node then names the fault, or decompresses it.
-    pub fn of(path: &'a Path) -> io::Result<Self> {
+    /// Returns `None` if a member is of a kind that only the node can read.
+    pub fn of(path: &'a Path) -> Result<Option<Self>> {
         let mut archive = tar::Archive::new(BufReader::new(File::open(path)?));
         let mut rest =
             tar::Builder::new(flate2::write::GzEncoder::new(Vec::new(), Compression::default()));
@@ -107,12 +102,9 @@ impl<'a> Split<'a> {
                     let position = entry.raw_file_position();
                     let (mut content, mut hashed) =
                         (BufReader::new(entry), HashWriter::<Sha256, _>::new(io::sink()));
-                    let start = content.fill_buf()?;
-                    let is_compressed =
-                        start.starts_with(GZIP_MAGIC) || start.starts_with(ZSTD_MAGIC);
-                    if io::copy(&mut content, &mut hashed)? != size {
-                        return Err(io::ErrorKind::UnexpectedEof.into());
-                    }
+                    let is_compressed = is_compressed(content.fill_buf()?);
+                    let copied = io::copy(&mut content, &mut hashed)?;
+                    ensure!(copied == size, "it is truncated within {}", name.display());
                     let digest = format!("sha256:{}", hex::encode(hashed.finalize()));
                     header.set_entry_type(EntryType::Symlink);
                     rest.append_link(&mut header, name, format!("{UPLOAD_LINK_PREFIX}{digest}"))?;
@@ -120,11 +112,15 @@ impl<'a> Split<'a> {
                         layers.push(Layer { digest, position, size, is_compressed });
                     }
                 }
-                _ => return Err(io::ErrorKind::Unsupported.into()),
+                _ => return Ok(None),
             }
         }
         let rest = rest.into_inner()?.finish()?;
-        lists_images.then_some(Self { path, layers, rest }).ok_or(io::ErrorKind::InvalidData.into())
+        ensure!(
+            lists_images,
+            "it has neither a manifest.json (docker save) nor an index.json (OCI layout)"
+        );
+        Ok(Some(Self { path, layers, rest }))
     }
 
     /// Uploads layers until the nodes have all of them. Returns `false` if a node of the previous release is among them.

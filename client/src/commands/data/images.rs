@@ -46,7 +46,11 @@ pub struct LoadArgs {
 #[derive(Subcommand, Debug)]
 pub enum ImagesCommand {
     /// List images
-    Ls,
+    Ls {
+        /// Accepted for compatibility with Docker; the list always has each image's platform
+        #[arg(long)]
+        tree: bool,
+    },
     /// Print the JSON of images
     Inspect(Names),
     /// Load an image from a `docker save` or OCI archive
@@ -115,7 +119,8 @@ async fn load_with_retries(client: &Client, args: &LoadArgs) -> Result<Vec<Image
     }
     let spooled = (!client.is_local()).then(|| Spooled::open(&args.file)).transpose()?;
     let path = spooled.as_ref().map_or(&args.file, |spooled| &spooled.path);
-    let split = spooled.as_ref().and_then(|spooled| Split::of(&spooled.path).ok());
+    let split = spooled.as_ref().map_or(Ok(None), |spooled| Split::of(&spooled.path));
+    let split = split.context("not an image archive")?;
     let mut retries = 1..ATTEMPTS_MAX;
     loop {
         let rest = match &split {
@@ -179,7 +184,7 @@ async fn load_once(
 pub async fn run(client: &Client, global: &GlobalArgs, command: ImagesCommand) -> Result<u8> {
     match command {
         ImagesCommand::Inspect(args) => listings::inspect(client, Kind::Image, &args).await,
-        ImagesCommand::Ls => list(client, global).await,
+        ImagesCommand::Ls { .. } => list(client, global).await,
         ImagesCommand::Load(args) => load(client, global, args).await,
         ImagesCommand::Pull(args) => pull(client, global, args.names).await,
         ImagesCommand::Rm { names, force } => {

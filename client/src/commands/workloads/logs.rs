@@ -124,7 +124,7 @@ pub async fn run(client: &Client, LogsArgs { task, options }: LogsArgs) -> Resul
 /// Prints the logs of apps across restarts and nodes, if the cluster can provide them.
 pub async fn print_history(client: &Client, names: &[String], args: LogOptions) -> Result<u8> {
     let request = merged::request(names, &args);
-    match client.download(request.clone()).await {
+    match merged::open(client, &request).await {
         Ok(body) => {
             let is_prefixed = !args.no_log_prefix
                 && (names.len() > 1 || tasks_of_all(client, names).await.len() > 1);
@@ -134,8 +134,14 @@ pub async fn print_history(client: &Client, names: &[String], args: LogOptions) 
         }
         // The node has no master.
         Err(error) if !args.needs_search() => {
-            if error.status() == Some(http::StatusCode::SERVICE_UNAVAILABLE) {
-                crate::output::note!("no leader is available, so only current tasks are shown");
+            match error.status() {
+                Some(http::StatusCode::SERVICE_UNAVAILABLE) => {
+                    note!("no leader is available, so only current tasks are shown")
+                }
+                Some(http::StatusCode::NOT_ACCEPTABLE) => {
+                    note!("the leader has an earlier release, so only current tasks are shown")
+                }
+                _ => {}
             }
             print_current(client, names, args).await
         }

@@ -60,8 +60,8 @@ pub(super) fn alerts(state: &State, offers: &[Offer]) -> Vec<Alert> {
             }
             Some(offer) => {
                 alerts.extend(vitals_alerts(&node, &offer.vitals, &[]));
-                for port in &offer.occupied_ports {
-                    alerts.push(port_conflict(&node, *port, rivals(state, id, *port)));
+                for port in offer.conflicting_ports(state) {
+                    alerts.push(port_conflict(&node, port, rivals(state, id, port)));
                 }
             }
         }

@@ -23,9 +23,10 @@ pub fn enable_forwarding(run_dir: &Path) -> io::Result<()> {
     if fs::read_to_string(IP_FORWARD_SYSCTL)?.trim() == "1" {
         return Ok(());
     }
-    fs::write(IP_FORWARD_SYSCTL, "1")?;
+    // The marker comes first, because the process may be stopped between the two writes.
     fs::create_dir_all(run_dir)?;
-    fs::write(run_dir.join(MARKER_FILE), "")
+    fs::write(run_dir.join(MARKER_FILE), "")?;
+    fs::write(IP_FORWARD_SYSCTL, "1")
 }
 
 /// Disables IP forwarding if bramble enabled it, unless other software may need it by now. Returns

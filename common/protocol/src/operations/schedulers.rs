@@ -44,6 +44,8 @@ operations! {
         GET MesosFiles: Operate Any ?(path: Option<String>, offset: Option<u64>, length: Option<u32>);
     }
     "/state" () Leader, Guests { GET MesosState: View; }
+    "/slave(1)/{what}" (what) Leader { GET MesosAgent: View; }
+    "/monitor/{what}" (what) Leader { GET MesosMonitor: View; }
     "/master/{what}" (what) Leader {
         GET MesosMaster: View ?(
             slave_id as "slave_id": Option<String>, framework_id as "framework_id": Option<String>,

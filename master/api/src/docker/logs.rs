@@ -5,12 +5,12 @@ use super::parameters::{self};
 use super::streams;
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::log_merge::{FollowEnd, LogItem, LogMerge, unreachable_notice};
+use crate::log_merge::{FollowEnd, LogMerge, render, unreachable_notice};
 use crate::transport::reply::Reply;
 use bramble_core::model::{AgentId, AppId, State, Time};
-use bramble_protocol::logs::{LogQuery, TaskSelector};
+use bramble_protocol::logs::{LogItem, LogQuery, TaskSelector};
 use bramble_protocol::operations as op;
-use futures_util::stream::{self, StreamExt};
+use futures_util::stream::{self, TryStreamExt};
 
 const CONTENT_TYPE: &str = "application/vnd.docker.multiplexed-stream";
 
@@ -35,22 +35,20 @@ pub(crate) fn logs(call: &RequestContext, op: &op::DockerLogs) -> Result<Reply, 
         tail: op.tail,
         since,
         until,
-        text: None,
+        ..<_>::default()
     };
     let merge = LogMerge { apps: vec![app], query, includes_exited: true, end: FollowEnd::Exit };
     let (with_time, store) = (op.timestamps.is_set(), call.api().store.clone());
-    let render = move |item| match item {
-        LogItem::Line(_, line) => frame(line.is_stderr, with_time.then_some(line.at), &line.text),
+    let frames = move |item| match item {
+        LogItem::Lines(lines) => render(&lines, |line| {
+            frame(line.source.is_stderr, with_time.then_some(line.at), line.text)
+        }),
         LogItem::Unreachable(node) => {
             frame(true, with_time.then(|| store.date()), unreachable_notice(&node).as_bytes())
         }
     };
-    let batches = merge.start(call, call.shared.docker_streams.admit_log(&agent)?);
-    streams::respond(
-        call,
-        CONTENT_TYPE,
-        batches.map(move |batch| Ok(Vec::from_iter(batch?.into_iter().map(&render)).concat())),
-    )
+    let items = merge.start(call, call.shared.docker_streams.admit_log(&agent)?);
+    streams::respond(call, CONTENT_TYPE, items.map_ok(frames))
 }
 
 /// The only container of an app also has the output of the instances that it has replaced.

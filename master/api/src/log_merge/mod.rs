@@ -6,13 +6,13 @@ mod input;
 use crate::Api;
 use crate::call::RequestContext;
 use bramble_core::model::{AgentId, AppId, Goal, Instance, State, TaskId};
-use bramble_protocol::logs::{LogLine, LogQuery, TaskSelector};
+use bramble_protocol::logs::{LogBatch, LogItem, LogLine, LogQuery, TaskSelector, earliest};
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream, SelectAll, StreamExt};
 use input::Input;
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::Arc;
+
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -22,24 +22,6 @@ const TASKS_MAX: usize = 20;
 const BATCH_BYTES: usize = 64 << 10;
 /// The tails of several nodes are cut to one while they fit in this many bytes. Otherwise, more lines are sent.
 const TAIL_BYTES_MAX: usize = 4 << 20;
-/// The memory that a line takes in addition to its text.
-const LINE_OVERHEAD_BYTES: usize = 128;
-
-/// Each variant has the name of the node.
-pub(crate) enum LogItem {
-    Line(Arc<str>, LogLine),
-    Unreachable(Arc<str>),
-}
-
-impl LogItem {
-    fn line(&self) -> Option<&LogLine> {
-        match self {
-            Self::Line(_, line) => Some(line),
-            Self::Unreachable(_) => None,
-        }
-    }
-}
-
 /// When a followed log ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FollowEnd {
@@ -59,7 +41,7 @@ pub(crate) struct LogMerge {
     pub end: FollowEnd,
 }
 
-type Output = mpsc::Sender<Vec<LogItem>>;
+type Output = mpsc::Sender<LogItem>;
 
 impl LogMerge {
     /// Reads in the background, and holds `permit`, until the result is dropped. An error means that the client should
@@ -68,7 +50,7 @@ impl LogMerge {
         mut self,
         call: &RequestContext,
         permit: impl Send + 'static,
-    ) -> BoxStream<'static, io::Result<Vec<LogItem>>> {
+    ) -> BoxStream<'static, io::Result<LogItem>> {
         let shared = call.shared.clone();
         // The state must be the live one, but the request may be limited to some agents.
         let api = Api { streams: call.api().streams.clone(), ..shared.api.clone() };
@@ -131,22 +113,20 @@ impl LogMerge {
 
     async fn send_existing(&self, inputs: &mut [Input], output: &Output) -> Option<()> {
         let tail = self.query.tail.filter(|_| self.includes_exited && inputs.len() > 1);
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = LogBatch::default();
         loop {
-            let mut times = Vec::new();
-            for (index, input) in inputs.iter_mut().enumerate() {
-                times.extend(input.next_time().await.map(|time| (time, index)));
+            for input in inputs.iter_mut() {
+                if let Some(notice) = input.fill().await {
+                    output.send(notice).await.ok()?;
+                }
             }
-            let next =
-                times.into_iter().min().and_then(|(_, index)| inputs[index].items.pop_front());
-            if next.is_none() || bytes >= tail.map_or(BATCH_BYTES, |_| TAIL_BYTES_MAX) {
-                let lines = std::mem::take(&mut batch);
-                output.send(last_lines(lines, &self.query.tasks, tail)).await.ok()?;
-                bytes = 0;
+            let (next, limit) = earliest(inputs.iter().map(|input| Some(input.lines.front()?.at)));
+            if next.is_none() || batch.bytes() >= tail.map_or(BATCH_BYTES, |_| TAIL_BYTES_MAX) {
+                let lines = last_lines(std::mem::take(&mut batch), &self.query.tasks, tail);
+                output.send(LogItem::Lines(lines)).await.ok()?;
             }
-            let Some(item) = next else { return Some(()) };
-            bytes += item.line().map_or(0, |line| line.text.len() + LINE_OVERHEAD_BYTES);
-            batch.push(item);
+            let Some((_, index)) = next else { return Some(()) };
+            inputs[index].lines.move_to(&mut batch, limit);
         }
     }
 
@@ -158,7 +138,7 @@ impl LogMerge {
         output: &Output,
     ) -> Option<()> {
         let streams_max = inputs.len().max(2 * TASKS_MAX) + 2;
-        let mut live = SelectAll::from_iter(inputs.into_iter().map(Input::into_batches));
+        let mut live = SelectAll::from_iter(inputs.into_iter().map(Input::into_items));
         let whole = LogQuery { tail: None, ..self.query.clone() };
         let (mut changes, mut route) = (api.store.watch(), api.masters.leader_route());
         route.mark_unchanged();
@@ -172,7 +152,7 @@ impl LogMerge {
                         whole.streams().map(|stderr| Input::of_task(api, task, stderr, &whole)),
                     )
                     .await;
-                    live.extend(inputs.into_iter().map(Input::into_batches));
+                    live.extend(inputs.into_iter().map(Input::into_items));
                 }
             }
             if live.is_empty() && !may_start {
@@ -180,8 +160,8 @@ impl LogMerge {
             }
             loop {
                 tokio::select! {
-                    batch = live.next(), if !live.is_empty() => match batch {
-                        Some(batch) => output.send(batch).await.ok()?,
+                    item = live.next(), if !live.is_empty() => match item {
+                        Some(item) => output.send(item).await.ok()?,
                         None if self.end == FollowEnd::Exit => return Some(()),
                         None => break,
                     },
@@ -252,32 +232,33 @@ fn recently_exited<'a>(state: &'a State, id: &'a AppId) -> BTreeSet<(&'a TaskId,
     tasks
 }
 
-/// Keeps the last `tail` lines of each selector, and all notices.
-fn last_lines(
-    mut items: Vec<LogItem>,
-    selectors: &[TaskSelector],
-    tail: Option<u32>,
-) -> Vec<LogItem> {
-    let Some(tail) = tail else { return items };
+/// Keeps the last `tail` lines of each selector.
+fn last_lines(batch: LogBatch, selectors: &[TaskSelector], tail: Option<u32>) -> LogBatch {
+    let Some(tail) = tail else { return batch };
     let mut counts = vec![0; selectors.len()];
-    items.reverse();
-    items.retain(|item| {
-        let Some(line) = item.line() else { return true };
-        let Some(index) = selectors.iter().position(|selector| selector.matches(&line.task)) else {
+    let mut lines = Vec::from_iter(batch.iter());
+    lines.reverse();
+    lines.retain(|line| {
+        let Some(index) = selectors.iter().position(|selector| selector.matches(&line.source.task))
+        else {
             return false;
         };
         counts[index] += u32::from(line.text.ends_with(b"\n") || counts[index] == 0);
         counts[index] <= tail
     });
-    items.reverse();
-    items
+    lines.into_iter().rev().collect()
+}
+
+/// Concatenates the renderings of all lines.
+pub(crate) fn render(lines: &LogBatch, line: impl FnMut(LogLine<'_>) -> Vec<u8>) -> Vec<u8> {
+    Vec::from_iter(lines.iter().map(line)).concat()
 }
 
 /// Returns a line with a prefix, optionally its time, and always a newline.
-pub(crate) fn prefixed(prefix: String, line: &LogLine, with_time: bool) -> Vec<u8> {
+pub(crate) fn prefixed(prefix: String, line: LogLine<'_>, with_time: bool) -> Vec<u8> {
     let time =
         if with_time && !line.at.is_zero() { line.at.to_timestamp() + " " } else { String::new() };
-    [prefix.as_bytes(), time.as_bytes(), line.text.strip_suffix(b"\n").unwrap_or(&line.text), b"\n"]
+    [prefix.as_bytes(), time.as_bytes(), line.text.strip_suffix(b"\n").unwrap_or(line.text), b"\n"]
         .concat()
 }
 

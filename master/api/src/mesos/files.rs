@@ -1,19 +1,18 @@
 //! `/files/*`: the sandboxes of tasks, which every node serves for the whole cluster.
 
-use super::frameworks::all_tasks;
+use super::sandboxes::sandboxes;
 use crate::Api;
 use crate::call::RequestContext;
 use crate::error::ApiError;
 use crate::native::{open, stream_permit};
 use crate::transport::reply::{self, Reply};
 use axum::body::Body;
-use bramble_core::model::{AgentId, State, TaskId};
+use bramble_core::model::{AgentId, TaskId};
 use bramble_protocol::mesos::files::{FileEntry, FileReply, FileRequest, READ_BYTES_MAX};
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::operations as op;
 use http::StatusCode;
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
 
 /// A path in a sandbox.
 struct SandboxFile {
@@ -23,52 +22,16 @@ struct SandboxFile {
     path: String,
 }
 
-/// Returns the sandboxes of active and recent tasks, by their path in the form that Mesos uses.
-fn sandboxes(state: &State) -> BTreeMap<String, (AgentId, TaskId)> {
-    let mut all = BTreeMap::new();
-    let mut add = |framework: &str, executor: &str, agent_id: &AgentId, container: TaskId| {
-        let path = format!("/frameworks/{framework}/executors/{executor}/runs/{container}");
-        all.insert(path, (agent_id.clone(), container));
-    };
-    let marathon = state.cluster.as_ref().map_or("", |cluster| &cluster.id);
-    let own = state.instances.values().filter(|instance| instance.owner.framework().is_none());
-    let exits = state
-        .apps
-        .values()
-        .flat_map(|record| &record.exits)
-        .map(|exit| (&exit.task_id, &exit.agent_id));
-    for (id, agent_id) in own
-        .filter_map(|instance| instance.task.as_ref())
-        .map(|task| (&task.id, &task.agent_id))
-        .chain(exits)
-    {
-        add(marathon, id.as_str(), agent_id, id.clone());
-    }
-    for (framework_id, framework) in &state.frameworks {
-        for (id, task) in all_tasks(framework) {
-            add(
-                framework_id.as_str(),
-                task.executor_id.as_ref().unwrap_or(id),
-                &task.agent_id,
-                task.container(),
-            );
-        }
-    }
-    all
-}
-
 impl SandboxFile {
     fn find(call: &RequestContext, path: &str) -> Option<Self> {
-        let (sandbox, (agent_id, task_id)) =
-            call.api().store.read(sandboxes).into_iter().find(|(sandbox, _)| {
-                path.strip_prefix(sandbox.as_str())
-                    .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-            })?;
-        Some(Self {
-            api: call.api().clone(),
-            agent_id,
-            task_id,
-            path: path[sandbox.len()..].into(),
+        call.api().store.read(sandboxes).into_iter().find_map(|sandbox| {
+            let rest = path.strip_prefix(&sandbox.path())?;
+            (rest.is_empty() || rest.starts_with('/')).then(|| Self {
+                api: call.api().clone(),
+                agent_id: sandbox.agent_id,
+                task_id: sandbox.container,
+                path: rest.into(),
+            })
         })
     }
 
@@ -92,7 +55,7 @@ pub(crate) async fn files(call: &RequestContext, op: &op::MesosFiles) -> Result<
     let action = op.action.as_str();
     let action = action.trim_end_matches(".json");
     if action == "debug" {
-        let paths = call.api().store.read(sandboxes).into_keys();
+        let paths = call.api().store.read(sandboxes).into_iter().map(|sandbox| sandbox.path());
         let paths: Map<_, _> = paths.map(|path| (path.clone(), path.into())).collect();
         return Ok(reply::json(StatusCode::OK, &paths));
     }

@@ -234,7 +234,7 @@ fn masters(call: &RequestContext) -> Vec<Master> {
 }
 
 /// Extracts the host from `HOST:PORT`, strips brackets, and maps `localhost` to `127.0.0.1`.
-fn host_of(address: &str) -> String {
+pub(super) fn host_of(address: &str) -> String {
     let host = match address.rsplit_once(':') {
         Some((host, port)) if port.bytes().all(|b| b.is_ascii_digit()) => host,
         _ => address,

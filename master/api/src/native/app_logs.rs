@@ -5,17 +5,20 @@ use super::{events, parse_time, stream_permit, task_lookup};
 use crate::authorization::app_of;
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::log_merge::{FollowEnd, LogItem, LogMerge, prefixed};
+use crate::log_merge::{FollowEnd, LogMerge, prefixed, render};
+use crate::transport::accept;
 use crate::transport::response::Typed;
 use axum::body::Body;
 use bramble_core::model::{AppId, State, TaskId, role_at};
 use bramble_protocol::journal::{Activity, JournalFilter, Record};
-use bramble_protocol::logs::{LogLine, LogQuery, TaskSelector};
+use bramble_protocol::logs::{LOG_ITEMS, LogItem, LogLine, LogQuery, TaskSelector};
 use bramble_protocol::native::{EVENTS_MAX, LogRecord};
 use bramble_protocol::operations as op;
-use bramble_protocol::operations::content::Lines;
 use bramble_protocol::operations::content::Text;
-use futures_util::{Stream, StreamExt};
+use bramble_protocol::operations::content::{Lines, MediaType};
+use futures_util::{Stream, TryStreamExt};
+use http::HeaderValue;
+use http::header::CONTENT_TYPE;
 use std::io;
 
 /// Number of instance id characters in a line prefix.
@@ -38,9 +41,16 @@ pub(crate) fn logs_of_app(
     let merge =
         LogMerge { apps: vec![id.clone()], query, includes_exited: false, end: FollowEnd::Never };
     Ok(untrusted_text(body(merge.start(call, stream_permit(&call.shared)?), move |item| {
-        let LogItem::Line(node, line) = item else { return Vec::new() };
-        let instance = TaskSelector::of_id(line.task.as_str()).instance.unwrap_or_default();
-        prefixed(format!("{node} {instance:.INSTANCE_CHARS$} | "), &line, timestamps)
+        let LogItem::Lines(lines) = item else { return Vec::new() };
+        render(&lines, |line| {
+            let instance =
+                TaskSelector::of_id(line.source.task.as_str()).instance.unwrap_or_default();
+            prefixed(
+                format!("{} {instance:.INSTANCE_CHARS$} | ", line.source.node),
+                line,
+                timestamps,
+            )
+        })
     })))
 }
 
@@ -68,21 +78,31 @@ pub(crate) async fn query(
     };
     let merge = LogMerge { apps, query: parse_query(tasks, op)?, includes_exited: true, end };
     let sees_other_nodes = call.principal.agent().is_none();
-    let lines = body(merge.start(call, stream_permit(&call.shared)?), move |item| {
-        let record = match item {
-            LogItem::Unreachable(_) if !sees_other_nodes => return <_>::default(),
-            LogItem::Unreachable(node) => LogRecord::Unreachable(node.to_string()),
-            LogItem::Line(node, LogLine { task, is_stderr, at, text }) => LogRecord::Line {
-                time: (!at.is_zero()).then(|| at.to_timestamp()),
-                task: task.to_string(),
-                node: node.to_string(),
-                stderr: is_stderr,
-                text: String::from_utf8_lossy(&text).into(),
-            },
-        };
-        (serde_json::to_string(&record).unwrap_or_default() + "\n").into()
-    });
-    Ok(Typed::stream(lines))
+    let formats = [Lines::<LogRecord>::NAME, LOG_ITEMS];
+    let format = accept::negotiate(&call.headers, &formats).unwrap_or(formats[0]);
+    let items = merge.start(call, stream_permit(&call.shared)?);
+    let mut response = Typed::stream(body(items, move |item| match item {
+        LogItem::Unreachable(_) if !sees_other_nodes => Vec::new(),
+        item if format == LOG_ITEMS => bramble_protocol::codec::to_frame(&item).unwrap_or_default(),
+        LogItem::Unreachable(node) => json_line(&LogRecord::Unreachable(node)),
+        LogItem::Lines(lines) => render(&lines, |line| json_line(&record(line))),
+    }));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(format));
+    Ok(response)
+}
+
+fn record(LogLine { source, at, text }: LogLine<'_>) -> LogRecord {
+    LogRecord::Line {
+        time: (!at.is_zero()).then(|| at.to_timestamp()),
+        task: source.task.to_string(),
+        node: source.node.clone(),
+        stderr: source.is_stderr,
+        text: String::from_utf8_lossy(text).into(),
+    }
+}
+
+fn json_line(record: &LogRecord) -> Vec<u8> {
+    (serde_json::to_string(record).unwrap_or_default() + "\n").into()
 }
 
 /// Agents do not know the user, so this is the only check for exited tasks.
@@ -106,6 +126,7 @@ pub(crate) fn parse_query(
         since: parse_time("since", op.since.as_deref())?,
         until: parse_time("until", op.until.as_deref())?,
         text: op.grep.map(|text| text.to_lowercase()),
+        ..<_>::default()
     })
 }
 
@@ -133,12 +154,8 @@ async fn deleted_app(call: &RequestContext, name: &str) -> Option<(AppId, TaskSe
 }
 
 fn body(
-    batches: impl Stream<Item = io::Result<Vec<LogItem>>> + Send + 'static,
-    render: impl Fn(LogItem) -> Vec<u8> + Send + 'static,
+    items: impl Stream<Item = io::Result<LogItem>> + Send + 'static,
+    encode: impl Fn(LogItem) -> Vec<u8> + Send + 'static,
 ) -> Body {
-    Body::from_stream(
-        batches.map(move |batch| {
-            io::Result::Ok(Vec::from_iter(batch?.into_iter().map(&render)).concat())
-        }),
-    )
+    Body::from_stream(items.map_ok(encode))
 }

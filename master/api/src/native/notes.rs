@@ -3,7 +3,7 @@
 use crate::authorization::is_below_admin;
 use crate::call::RequestContext;
 use crate::transition;
-use bramble_core::model::{App, LABEL_SERVICE, State, TokenRole};
+use bramble_core::model::{App, LABEL_SERVICE, NodeRole, State, TokenRole};
 use bramble_core::remedy::{Operation, Remedy};
 use bramble_core::services::{has_open_private_port, unenforced_restriction};
 use bramble_protocol::native::AlertView;
@@ -17,7 +17,9 @@ pub(super) fn all(call: &RequestContext) -> Vec<AlertView> {
         let apps = || state.apps.values().map(|record| &*record.app);
         let routes = apps().filter_map(|app| closed_route(app, is_closed));
         let ports = apps().filter_map(|app| open_port(state, app));
-        Vec::from_iter(lasting_tokens(state).into_iter().chain(routes).chain(ports))
+        Vec::from_iter(
+            two_masters(state).into_iter().chain(lasting_tokens(state)).chain(routes).chain(ports),
+        )
     });
     if !is_closed {
         let clients = call.api().leader_state().closing_clients.lock().clone();
@@ -27,6 +29,15 @@ pub(super) fn all(call: &RequestContext) -> Vec<AlertView> {
         }));
     }
     notes
+}
+
+/// A second master looks like redundancy, but only an odd number of masters vote.
+fn two_masters(state: &State) -> Option<AlertView> {
+    let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
+    (masters.count() == 2).then(|| {
+        let what = "only one of the two masters votes, so its loss stops all changes".into();
+        AlertView::new("two-masters", "cluster".into(), what, Remedy::outside("add a third master"))
+    })
 }
 
 fn lasting_tokens(state: &State) -> Option<AlertView> {

@@ -241,7 +241,9 @@ fn lost_ports(state: &State, offers: &[Offer], id: &AppId) -> Vec<PortConflictVi
     let mut conflicts = Vec::new();
     for port in services::ports_of(state, id) {
         for number in port.numbers().filter(|_| port.options.open_to != PortExposure::Nobody) {
-            let occupied = offers.iter().filter(|offer| offer.occupied_ports.contains(&number));
+            let occupied = offers
+                .iter()
+                .filter(|offer| offer.conflicting_ports(state).any(|port| port == number));
             let conflict = PortConflictView {
                 port: number,
                 app: port.conflicts.get(&number).map(|app| app.to_string()),

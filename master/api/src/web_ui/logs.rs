@@ -4,12 +4,12 @@
 
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use crate::log_merge::{FollowEnd, LogItem, LogMerge, prefixed, unreachable_notice};
+use crate::log_merge::{FollowEnd, LogMerge, prefixed, render, unreachable_notice};
 use crate::native::{app_logs, stream_permit};
 use crate::transport::response::Typed;
 use crate::transport::websocket::Handshake;
-use bramble_core::model::{AppId, GroupId, InstanceId, Time};
-use bramble_protocol::logs::TaskSelector;
+use bramble_core::model::{AppId, GroupId, InstanceId};
+use bramble_protocol::logs::{LogItem, LogLine, TaskSelector};
 use bramble_protocol::operations as op;
 use bramble_protocol::operations::content::Empty;
 use futures_util::{SinkExt, StreamExt};
@@ -43,9 +43,13 @@ pub(crate) fn logs(
     let query = app_logs::parse_query(apps.iter().map(selector).collect(), options)?;
     let merge = LogMerge { apps, query, includes_exited: true, end: FollowEnd::Never };
     let store = call.api().store.clone();
-    let mut chunks = merge.start(call, stream_permit(&call.shared)?).map(move |batch| {
-        let date = store.date();
-        Vec::from_iter(batch.iter().flatten().map(|item| render(item, is_project, date))).concat()
+    let mut chunks = merge.start(call, stream_permit(&call.shared)?).map(move |item| match item {
+        Ok(LogItem::Lines(lines)) => render(&lines, |line| describe(line, is_project)),
+        Ok(LogItem::Unreachable(node)) => {
+            format!("- - stderr {} {}", store.date().to_timestamp(), unreachable_notice(&node))
+                .into()
+        }
+        Err(_) => Vec::new(),
     });
     Ok(handshake.accept(call, move |socket| {
         Box::pin(async move {
@@ -65,20 +69,13 @@ pub(crate) fn logs(
     }))
 }
 
-fn render(item: &LogItem, is_project: bool, date: Time) -> Vec<u8> {
-    let line = match item {
-        LogItem::Line(_, line) => line,
-        LogItem::Unreachable(node) => {
-            return format!("- - stderr {} {}", date.to_timestamp(), unreachable_notice(node))
-                .into();
-        }
-    };
-    let instance = line.task.instance().unwrap_or(InstanceId::new("-"));
+fn describe(line: LogLine<'_>, is_project: bool) -> Vec<u8> {
+    let instance = line.source.task.instance().unwrap_or(InstanceId::new("-"));
     let name = if is_project {
         instance.as_str().split(['_', '.']).nth(1).unwrap_or("-").into()
     } else {
         bramble_ui::instance_name(&instance).to_string()
     };
-    let stream = if line.is_stderr { "stderr" } else { "stdout" };
+    let stream = if line.source.is_stderr { "stderr" } else { "stdout" };
     prefixed(format!("{instance} {name} {stream} "), line, true)
 }

@@ -150,6 +150,7 @@ mod tests {
         stream_request: message::StreamRequest,
         stream_reply: message::StreamReply,
         log_frame: bramble_protocol::logs::LogFrame,
+        log_item: bramble_protocol::logs::LogItem,
         os_reply: message::OsReply,
         exec_input: message::ExecInput,
         exec_output: message::ExecOutput,

@@ -1,17 +1,22 @@
 //! Prints the log that the leader merges from all tasks and nodes.
 
 use super::{LogOptions, POLL_INTERVAL, TAIL_ALL, prefix};
-use crate::api::{Client, with_retries};
+use crate::api::{Client, ClientError, full_body, with_retries};
 use crate::output::{Stream, note, write_to};
 use anyhow::{Context, Result};
-use bramble_core::model::Time;
-use bramble_protocol::native::LogRecord;
+use bramble_core::model::{TaskId, Time};
+use bramble_io::read_frame;
+use bramble_protocol::logs::{LOG_ITEMS, LogItem, LogLine};
 use bramble_protocol::operations as op;
 use bramble_protocol::timestamp;
+use futures_util::TryStreamExt;
+use http::StatusCode;
+use http::header::CONTENT_TYPE;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio_util::io::StreamReader;
 
 /// How long a followed log waits for unreachable nodes before it requests their lines again.
 const NODE_RETRY: Duration = Duration::from_secs(5);
@@ -28,6 +33,18 @@ pub(super) fn request(names: &[String], args: &LogOptions) -> op::QueryLogs {
     }
 }
 
+pub(super) async fn open(
+    client: &Client,
+    request: &op::QueryLogs,
+) -> Result<Incoming, ClientError> {
+    let response = client.stream(request.clone(), &[("accept", LOG_ITEMS)], full_body(&[])).await?;
+    if response.headers().get(CONTENT_TYPE).is_none_or(|kind| kind != LOG_ITEMS) {
+        let message = "the leader has an earlier release. Use its own CLI".into();
+        return Err(ClientError::Refused { status: StatusCode::NOT_ACCEPTABLE, message });
+    }
+    Ok(response.into_body())
+}
+
 #[derive(Default)]
 struct Printer {
     is_prefixed: bool,
@@ -35,9 +52,9 @@ struct Printer {
     /// Whether the tasks' standard error goes to this process's.
     separates_streams: bool,
     /// The task and the stream of a line that has no newline yet.
-    unfinished: Option<(String, Stream)>,
+    unfinished: Option<(TaskId, Stream)>,
     /// Text that has yet to be written.
-    output: Vec<(Stream, String)>,
+    output: Vec<(Stream, Vec<u8>)>,
     latest: Option<Time>,
     reported_nodes: BTreeSet<String>,
     /// Whether the current response lacks a node.
@@ -45,65 +62,61 @@ struct Printer {
 }
 
 impl Printer {
-    fn push(&mut self, stream: Stream, text: &str) {
+    fn push(&mut self, stream: Stream, text: &[u8]) {
         match self.output.last_mut() {
-            Some((last, pending)) if *last == stream => pending.push_str(text),
+            Some((last, pending)) if *last == stream => pending.extend_from_slice(text),
             _ => self.output.push((stream, text.into())),
         }
     }
 
-    fn add(&mut self, record: LogRecord) {
-        let (time, source, text) = match record {
-            LogRecord::Line { time, task, stderr, text, .. } => (
-                time,
-                (task, if stderr && self.separates_streams { Stream::Err } else { Stream::Out }),
-                text,
-            ),
-            LogRecord::Unreachable(node) => {
-                self.is_incomplete = true;
-                if self.reported_nodes.insert(node.clone()) {
-                    note!("{node} cannot be reached, so lines may be missing");
-                }
-                return;
-            }
-        };
-        self.latest = self.latest.max(time.as_deref().and_then(timestamp::parse));
-        if let Some((_, stream)) = self.unfinished.take_if(|unfinished| *unfinished != source) {
-            self.push(stream, "\n");
+    fn add(&mut self, LogLine { source, at, text }: LogLine<'_>) {
+        let stream =
+            if source.is_stderr && self.separates_streams { Stream::Err } else { Stream::Out };
+        let time = (!at.is_zero()).then_some(at);
+        self.latest = self.latest.max(time);
+        let is_other =
+            |(task, other): &mut (TaskId, Stream)| (&*task, *other) != (&source.task, stream);
+        if let Some((_, stream)) = self.unfinished.take_if(is_other) {
+            self.push(stream, b"\n");
         }
         if self.unfinished.is_none() {
-            let mut head = if self.is_prefixed { prefix(&source.0) } else { String::new() };
-            head.extend(time.filter(|_| self.with_times).map(|time| time + " "));
-            self.push(source.1, &head);
+            if self.is_prefixed {
+                self.push(stream, prefix(source.task.as_str()).as_bytes());
+            }
+            if self.with_times
+                && let Some(time) = time
+            {
+                self.push(stream, (timestamp::format(time) + " ").as_bytes());
+            }
         }
-        self.push(source.1, &text);
-        self.unfinished = (!text.ends_with('\n')).then_some(source);
+        self.push(stream, text);
+        self.unfinished = (!text.ends_with(b"\n")).then(|| (source.task.clone(), stream));
     }
 
     /// Prints a response, and returns whether it must be requested again.
-    async fn print(&mut self, mut body: Incoming, follows: bool) -> Result<bool> {
-        let mut buffer = Vec::new();
+    async fn print(&mut self, body: Incoming, follows: bool) -> Result<bool> {
+        let mut frames = StreamReader::new(body.into_data_stream().map_err(std::io::Error::other));
         self.is_incomplete = false;
         loop {
             let patience = if follows && self.is_incomplete { NODE_RETRY } else { Duration::MAX };
-            let Ok(frame) = tokio::time::timeout(patience, body.frame()).await else {
+            let Ok(frame) = tokio::time::timeout(patience, read_frame(&mut frames)).await else {
                 return Ok(true);
             };
             match frame {
-                None => return Ok(false),
-                Some(Err(_)) if follows => return Ok(true),
-                Some(frame) => buffer.extend(
-                    frame.context("log stream interrupted")?.into_data().unwrap_or_default(),
-                ),
+                Ok(None) => return Ok(false),
+                Ok(Some(LogItem::Lines(lines))) => lines.iter().for_each(|line| self.add(line)),
+                Ok(Some(LogItem::Unreachable(node))) => {
+                    self.is_incomplete = true;
+                    if self.reported_nodes.insert(node.clone()) {
+                        note!("{node} cannot be reached, so lines may be missing");
+                    }
+                }
+                Err(_) if follows => return Ok(true),
+                Err(error) => return Err(error).context("log stream interrupted"),
             }
-            let end = buffer.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-            for record in serde_json::Deserializer::from_slice(&buffer[..end]).into_iter() {
-                self.add(record.context("invalid log record")?);
-            }
-            buffer.drain(..end);
             for (stream, text) in self.output.drain(..) {
                 // The reader has exited, as in `bramble logs | head`.
-                if !write_to(stream, text.as_bytes())? {
+                if !write_to(stream, &text)? {
                     return Ok(false);
                 }
             }
@@ -129,7 +142,7 @@ pub(super) async fn print(
             request.tail = None;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        body = with_retries(|| client.download(request.clone())).await?;
+        body = with_retries(|| open(client, &request)).await?;
     }
     Ok(())
 }

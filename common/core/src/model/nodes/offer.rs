@@ -3,7 +3,7 @@
 
 use crate::model::{
     AgentId, App, HeldDevice, Ineligibility, InstanceId, OfferedDevice, Permission, PortRange,
-    ReservedNode, Resources, TunnelReport, Vitals,
+    ReservedNode, Resources, State, TunnelReport, Vitals,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +57,17 @@ pub struct Offer {
 }
 
 impl Offer {
+    /// Returns the service ports that the agent cannot serve. Its gateway also reports the port of an app's own task
+    /// until that task runs.
+    pub fn conflicting_ports<'a>(&'a self, state: &'a State) -> impl Iterator<Item = u16> + 'a {
+        self.occupied_ports.iter().copied().filter(|port| {
+            !state.tasks_on(&self.agent_id).any(|(instance, task)| {
+                task.started_at.is_none()
+                    && task.ports.contains(port)
+                    && state.app_of(instance).is_some_and(|app| app.service_ports().contains(port))
+            })
+        })
+    }
     /// Marks devices as held by a task, or as free.
     pub fn mark_devices(&mut self, allocated: &[HeldDevice], in_use: bool) {
         for device in self.devices.iter_mut().filter(|device| !device.shared) {

@@ -22,6 +22,9 @@ const XZ_MEMORY_KIB_MAX: u32 = 128 * 1024;
 /// Size of the read buffer for compressed data.
 const BUFFER_BYTES: usize = 128 * 1024;
 
+const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
+const XZ_MAGIC: &[u8] = b"\xfd7zXZ\0";
+const BZIP2_MAGIC: &[u8] = b"BZh";
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 /// Held by the only layer that may fill a large window. Three of them would exhaust a node with 512 MB.
@@ -32,9 +35,7 @@ static LARGE_WINDOW: Mutex<()> = Mutex::const_new(());
 ///
 /// # Errors
 /// Other known formats are rejected up front with an `Unsupported` error that names the format.
-pub(crate) fn decompressed<R: Read + Send + 'static>(
-    reader: R,
-) -> io::Result<Box<dyn Read + Send>> {
+pub fn decompressed<R: Read + Send + 'static>(reader: R) -> io::Result<Box<dyn Read + Send>> {
     open(reader, ExtraFormats::Refused)
 }
 
@@ -43,10 +44,14 @@ pub(crate) fn decompressed<R: Read + Send + 'static>(
 ///
 /// # Errors
 /// Same as [`decompressed`].
-pub(crate) fn decompressed_any<R: Read + Send + 'static>(
-    reader: R,
-) -> io::Result<Box<dyn Read + Send>> {
+pub fn decompressed_any<R: Read + Send + 'static>(reader: R) -> io::Result<Box<dyn Read + Send>> {
     open(reader, ExtraFormats::Allowed)
+}
+
+/// Returns whether a stream that starts with these bytes has a format that [`decompressed_any`] decodes.
+pub fn is_compressed(start: &[u8]) -> bool {
+    let magics: [&[u8]; 4] = [GZIP_MAGIC, &ZSTD_MAGIC, XZ_MAGIC, BZIP2_MAGIC];
+    is_skippable(start) || magics.iter().any(|magic| start.starts_with(magic))
 }
 
 /// Policy for formats that image layers do not use.
@@ -68,7 +73,7 @@ fn open<R: Read + Send + 'static>(
         Err(io::Error::new(io::ErrorKind::Unsupported, text))
     };
     let stream = BufReader::with_capacity(BUFFER_BYTES, stream);
-    if magic.starts_with(&[0x1f, 0x8b]) {
+    if magic.starts_with(GZIP_MAGIC) {
         return Ok(Box::new(MultiGzDecoder::new(stream)));
     }
     if magic.starts_with(&ZSTD_MAGIC) || is_skippable(&magic) {
@@ -76,15 +81,15 @@ fn open<R: Read + Send + 'static>(
         let lock = (extra_formats == ExtraFormats::Refused).then_some(&LARGE_WINDOW);
         return Ok(Box::new(ZstdReader::new(stream, lock)));
     }
-    if extra_formats == ExtraFormats::Allowed && magic.starts_with(b"\xfd7zXZ\0") {
+    if extra_formats == ExtraFormats::Allowed && magic.starts_with(XZ_MAGIC) {
         return Ok(Box::new(XzReader::new_mem_limit(stream, true, XZ_MEMORY_KIB_MAX)));
     }
-    if extra_formats == ExtraFormats::Allowed && magic.starts_with(b"BZh") {
+    if extra_formats == ExtraFormats::Allowed && magic.starts_with(BZIP2_MAGIC) {
         return Ok(Box::new(MultiBzDecoder::new(stream)));
     }
     match magic.as_slice() {
-        m if m.starts_with(b"\xfd7zXZ\0") => unsupported("xz"),
-        m if m.starts_with(b"BZh") => unsupported("bzip2"),
+        m if m.starts_with(XZ_MAGIC) => unsupported("xz"),
+        m if m.starts_with(BZIP2_MAGIC) => unsupported("bzip2"),
         m if m.starts_with(b"\x04\x22\x4d\x18") => unsupported("lz4"),
         _ => Ok(Box::new(stream)),
     }

@@ -1,25 +1,21 @@
-"""Benchmarks Mesos frameworks on one node: task throughput, offer latency and fair sharing.
+"""Checks that two greedy frameworks converge to their DRF shares.
 
-As a script, `frameworks.py URL` checks only fair sharing, on an idle node that was started with
-`--resources=cpus:9;mem:18000`. It exits with 1 unless the task counts converge to the DRF shares.
+usage: fair_sharing.py URL
+
+The node must be idle, and have `--resources=cpus:9;mem:18000`.
 """
 
-import contextlib
 import json
 import pathlib
 import queue
-import statistics
-import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from http.client import HTTPConnection
 from urllib.parse import urlsplit
 
-from lab import Host, Lab
-
-EXAMPLES = pathlib.Path(__file__).resolve().parents[2] / "examples"
+EXAMPLES = pathlib.Path(__file__).resolve().parents[4] / "examples"
 sys.path.append(str(EXAMPLES))
 from framework import ACTIVE, Json, Scheduler  # noqa: E402
 
@@ -31,41 +27,6 @@ SHAPES: dict[str, Resources] = {"memory-heavy": {"cpus": 0.1, "mem": 400},
 DEVIATION_PERCENT_MAX = 5
 # This limit detects a hang. It is not a performance target.
 WAIT_S = 120
-
-
-def measure(binary: str, root: str, rows: list[tuple[str, str, str]], quick: bool) -> None:
-    """Adds rows: name, value, target."""
-    tasks, bursts, rounds, generations = (100, 1, 5, 2) if quick else (500, 5, 40, 10)
-    rates = []
-    # Each burst gets a new node, which has no sandboxes of earlier bursts to remove.
-    for number in range(bursts):
-        with node(binary, f"{root}/short{number}") as host:
-            short = throughput(f"http://{host.address}:8080", tasks)
-        with node(binary, f"{root}/plain{number}") as host:
-            app = {"id": "plain", "cmd": "sleep 100000", "cpus": 0.01, "mem": 16, "instances": tasks}
-            rates.append((short, tasks / host.start_app(app)))
-    short, plain = map(statistics.median, zip(*rates))
-    ratio = statistics.median(short / plain for short, plain in rates)
-    rows.append((f"frameworks: {tasks:,} short tasks on one node, median of {bursts}",
-                 f"{short:.0f} tasks/s, {ratio:.2f} x the {plain:.0f} plain starts/s", ">= 0.9 x"))
-    with node(binary, root) as host:
-        url = f"http://{host.address}:8080"
-        rows.append((f"  task exit to offer, median of {rounds}",
-                     f"{offer_latency(host, url, rounds) * 1000:.0f} ms", "<= 50 ms"))
-        for name, counts in zip(("mean", "settled"), compete(url, generations)):
-            rows.append((f"  DRF deviation, {name} ({describe(counts)})",
-                         f"{deviation(counts):.1f} %", f"<= {DEVIATION_PERCENT_MAX} %"))
-
-
-@contextlib.contextmanager
-def node(binary: str, root: str) -> Iterator[Host]:
-    lab = Lab(binary, root, masters=1, agents=0)
-    lab.resources = ["--resources", ";".join(f"{name}:{amount}" for name, amount in NODE.items())]
-    try:
-        lab.form()
-        yield lab.hosts[0]
-    finally:
-        lab.close()
 
 
 def fitting(shape: Resources, free: Resources) -> int:
@@ -111,11 +72,6 @@ class Greedy:
         self.scheduler.call("ACCEPT", offer_ids=[offer["id"]], filters={"refuse_seconds": 0},
                             operations=[{"type": "LAUNCH", "launch": {"task_infos": tasks}}])
 
-    def mean_tasks(self, begin: float, end: float) -> float:
-        """Returns the time-weighted mean of the number of active tasks."""
-        spans = (min(self.ended.get(task, end), end) - max(at, begin) for task, at in self.offered.items())
-        return sum(span for span in spans if span > 0) / (end - begin)
-
 
 class Driver:
     """Handles the events of several frameworks on the calling thread."""
@@ -154,27 +110,6 @@ class Driver:
             framework.scheduler.call("TEARDOWN")
 
 
-def throughput(url: str, count: int) -> float:
-    """Returns the tasks per second of the example framework, from its start to its exit."""
-    command = [sys.executable, str(EXAMPLES / "framework.py"), "true", f"--count={count}", f"--master={url}"]
-    begin = time.monotonic()
-    # The example fails unless every task has finished.
-    subprocess.run(command, check=True, stdout=subprocess.DEVNULL, timeout=WAIT_S + count)
-    return count / (time.monotonic() - begin)
-
-
-def offer_latency(host: Host, url: str, rounds: int) -> float:
-    """Returns the median seconds from the exit of a task that fills the node until the next offer."""
-    # The task prints its own exit time, because its terminal update may arrive after the offer.
-    driver, framework = Driver(), Greedy(url, "filler", NODE, lambda _: "sleep 0.1; exec date +%s.%N")
-    driver.subscribe(framework)
-    driver.run_until("the offers", lambda: len(framework.offered) > rounds)
-    tasks, offers = list(framework.offered), list(framework.offered.values())
-    exits = [float(host.verb_output("logs", task)) for task in tasks[:rounds]]
-    driver.tear_down()
-    return statistics.median(offer - exited for exited, offer in zip(exits, offers[1:]))
-
-
 def drf_tasks() -> dict[str, float]:
     """Returns the task counts at which the dominant shares are equal and one resource is exhausted."""
     per_share = {role: min(NODE[name] / shape[name] for name in NODE) for role, shape in SHAPES.items()}
@@ -191,11 +126,10 @@ def describe(counts: dict[str, float]) -> str:
     return ", ".join(f"{counts[role]:.3g} of {fair:.3g}" for role, fair in drf_tasks().items()) + " tasks"
 
 
-def compete(url: str, generations: int) -> tuple[dict[str, float], dict[str, float]]:
+def compete(url: str) -> dict[str, float]:
     """Lets a second framework compete with one that has filled the node. Returns task counts by role.
 
-    The first result is the mean while the node's tasks are replaced `generations` times. For the second,
-    the frameworks switch to tasks that never exit. It therefore does not depend on the host's speed.
+    In the end, the frameworks switch to tasks that never exit, so the host's speed does not matter.
     """
     def short(number: int) -> str:
         # The durations differ, so that resources become free in small pieces.
@@ -210,14 +144,9 @@ def compete(url: str, generations: int) -> tuple[dict[str, float], dict[str, flo
     def wait_for_exits(total: float) -> None:
         driver.run_until("tasks to finish", lambda: sum(len(it.ended) for it in both) >= total)
 
-    def replace_tasks(times: int) -> float:
-        for _ in range(times):
-            wait_for_exits(sum(len(it.ended) for it in both) + sum(drf_tasks().values()))
-        return time.time()
-
     # Running tasks are never preempted, so the shares can converge only when the first tasks have exited.
-    begin, end = replace_tasks(2), replace_tasks(generations)
-    means = {it.role: it.mean_tasks(begin, end) for it in both}
+    for _ in range(3):
+        wait_for_exits(sum(len(it.ended) for it in both) + sum(drf_tasks().values()))
 
     short_tasks = {it: set(it.offered) for it in both}
     for framework in both:
@@ -230,7 +159,7 @@ def compete(url: str, generations: int) -> tuple[dict[str, float], dict[str, flo
     driver.run_until("a full node", is_settled)
     settled = count_running_tasks(url)
     driver.tear_down()
-    return means, settled
+    return settled
 
 
 def count_running_tasks(url: str) -> dict[str, float]:
@@ -245,6 +174,6 @@ def count_running_tasks(url: str) -> dict[str, float]:
 
 
 if __name__ == "__main__":
-    _, result = compete(sys.argv[1], generations=1)
+    result = compete(sys.argv[1])
     print(f"{describe(result)}, deviation {deviation(result):.1f} %")
     sys.exit(0 if deviation(result) <= DEVIATION_PERCENT_MAX else 1)
