@@ -10,16 +10,21 @@ import os
 import resource
 import statistics
 import subprocess
+import time
 from collections.abc import Iterator
 
 import remote
 from compose import project
-from compose_engines import host_network
+from compose_engines import ADDRESS, host_network
 from lab import in_network
+from nomad import processes
 from results import Result, Run, number
 from sandbox import Bramble, cpu_seconds
 
-SERVICE = "image: 'bench:1', stop_signal: KILL, command: [sh, -c, 'echo started; exec sleep 100000']"
+SERVICE = ("image: 'bench:1', stop_signal: KILL, command: [sh, -c, 'echo started; exec sleep 100000'], "
+           "labels: {BRAMBLE_READY_AFTER: 0s}")
+# A command has ended when the node has used less than a fiftieth of a core for this long.
+QUIET_S = 0.02
 JOB = {"command": "true", "schedule": "0 0 1 1 *", "mem": 16}
 CLI = (
     "ps p0", "compose ps", "compose up -d", "compose config", "compose logs", "compose exec -T s0 sleep 0",
@@ -44,6 +49,8 @@ class Site:
         stack.enter_context(host_network())
         self.network = stack.enter_context(open("/proc/thread-self/ns/net"))
         self.cgroups = stack.enter_context(node.running("--open-api"))
+        self.pid = processes(run.binary, self.cgroups, "up")[0]
+        node.address = ADDRESS
         self.remote = stack.enter_context(remote.client(node))
         node.prepare()
         for name in (f"p{index}" for index in reversed(range(projects))):
@@ -59,14 +66,15 @@ class Site:
         return {
             **{line: [self.node.binary, "--run-dir", run_dir, *line.split()] for line in CLI},
             **{f"remote {line}": [*self.remote.command, *line.split()] for line in CLI},
-            **{f"GET {path}": [*CURL, f"http://localhost:8080{path}"] for path in HTTP},
+            **{f"GET {path}": [*CURL, f"http://{ADDRESS}:8080{path}"] for path in HTTP},
+            "GET over loopback": ["nsenter", "-pt", str(self.pid), *CURL, f"http://localhost:8080{HTTP[0]}"],
             **{f"Docker {path}": [*docker, f"http://docker/containers/p0-s0-1/{path}"] for path in DOCKER},
         }
 
     def cost(self, name: str) -> tuple[float, float]:
         """Returns milliseconds of CPU time, and kilobytes. The time of curl is not bramble's."""
         def totals() -> tuple[float, float]:
-            clients = 0 if command[0] == CURL[0] else sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+            clients = 0 if CURL[0] in command else sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
             return (cpu_seconds(self.cgroups) + clients) * 1000, self.remote.bytes / 1000
 
         command = self.commands()[name]
@@ -74,6 +82,9 @@ class Site:
             before = totals()
             done = subprocess.run(command, cwd=self.directory, stdin=subprocess.DEVNULL, capture_output=True,
                                   text=True, check=False)
+            used = 0.0
+            while used + QUIET_S / 50 < (used := cpu_seconds(self.cgroups)):
+                time.sleep(QUIET_S)
             after = totals()
         assert done.returncode == 0, f"{name}: {done.stderr}"
         return after[0] - before[0], after[1] - before[1]

@@ -12,7 +12,7 @@ PORT = 9443
 
 class RemoteClient:
     def __init__(self, node: Node, round_trip_s: float) -> None:
-        self.round_trip_s = round_trip_s
+        self.address, self.round_trip_s = node.address, round_trip_s
         self.bytes = 0
         # The event loop holds only weak references to its tasks.
         self.relays: set[object] = set()
@@ -33,7 +33,7 @@ class RemoteClient:
         self.relays.add(asyncio.current_task())
         # The handshake of TCP.
         await asyncio.sleep(self.round_trip_s)
-        from_node, to_node = await asyncio.open_connection("127.0.0.1", API_PORT)
+        from_node, to_node = await asyncio.open_connection(self.address, API_PORT)
         await asyncio.gather(self.pump(reader, to_node), self.pump(from_node, writer))
 
     async def finish(self) -> None:

@@ -142,8 +142,15 @@ impl Kind {
 }
 
 pub async fn inspect(client: &Client, kind: Kind, args: &Names) -> Result<u8> {
-    let all = Box::pin(kind.list(client)).await?;
+    let listed = tokio::sync::OnceCell::new();
     for_each(&args.names, async |name| {
+        if kind == Kind::App
+            && let Ok(mut found) = client.app(name).await
+            && found.json["app"].is_object()
+        {
+            return print_json(&found.json["app"].take()).map(|()| 0);
+        }
+        let all = listed.get_or_try_init(|| Box::pin(kind.list(client))).await?;
         let is_named = |object: &&Object| match kind {
             Kind::Image => qualified_name(&object.name) == qualified_name(name),
             _ => object.name == name.trim_matches('/'),

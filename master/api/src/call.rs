@@ -52,6 +52,7 @@ pub(crate) struct Shared {
     pub(crate) streams: Arc<Semaphore>,
     pub(crate) docker_streams: super::docker::Streams,
     pub(crate) edit_locks: EditLocks,
+    pub(crate) definitions: super::native::Definitions,
     pub(crate) leaderless_since: LeaderlessSince,
     pub(crate) logins: Arc<Logins>,
     pub(super) requests: Semaphore,

@@ -65,6 +65,7 @@ pub(crate) fn router(
         streams: Arc::new(Semaphore::new(STREAMS_MAX)),
         docker_streams: <_>::default(),
         edit_locks: EditLocks::default(),
+        definitions: <_>::default(),
         leaderless_since: LeaderlessSince::default(),
         logins: <_>::default(),
         requests: Semaphore::new(REQUESTS_MAX),

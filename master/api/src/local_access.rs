@@ -18,6 +18,9 @@ use tokio::sync::OnceCell;
 /// The subcommands of the processes that make up a node.
 const NODE_SUBCOMMANDS: [&str; 5] = ["up", "master", "agent", "gateway", "executor"];
 
+/// A client such as curl is usually among this many processes with the highest PIDs, which spares the search of all tasks.
+const NEWEST_PROCESSES: usize = 4;
+
 /// Defines which local clients may use this node's API.
 #[derive(Clone, Debug)]
 pub struct LocalAccess {
@@ -99,11 +102,14 @@ impl LocalAccess {
 
 /// Finds the holder of a socket among the processes for which `classify` returns a value.
 fn find_holder<T>(inode: u64, classify: impl Fn(&Path) -> Option<T>) -> io::Result<Option<T>> {
-    let processes = fs::read_dir("/proc")?
-        .flatten()
-        .filter(|process| process.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit));
-    let mut paths = processes.map(|process| process.path());
-    Ok(paths.find_map(|path| classify(&path).filter(|_| holds_socket(&path, inode))))
+    let names = fs::read_dir("/proc")?.flatten().map(|process| process.file_name());
+    let processes = names.filter(|name| name.as_encoded_bytes().iter().all(u8::is_ascii_digit));
+    let paths = Vec::from_iter(processes.map(|name| Path::new("/proc").join(name)));
+    let (older, newest) = paths.split_at(paths.len().saturating_sub(NEWEST_PROCESSES));
+    if let Some(holder) = newest.iter().rfind(|path| holds_socket(path, inode)) {
+        return Ok(classify(holder));
+    }
+    Ok(older.iter().find_map(|path| classify(path).filter(|_| holds_socket(path, inode))))
 }
 
 /// Recognizes a node's processes by their command lines, because they may have an earlier version

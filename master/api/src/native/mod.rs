@@ -66,6 +66,7 @@ pub(super) use logs::logs;
 pub(super) use members::{masters, own_removal, remove_node, views as master_views};
 pub(super) use outcome::outcome;
 pub(super) use plan::plan;
+pub(super) use planning::Definitions;
 pub(super) use replacement::replace_node;
 pub(super) use secrets::{
     get_https_ca, list as secrets, put as put_secret, remove as remove_secret,

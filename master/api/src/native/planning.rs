@@ -3,16 +3,39 @@
 use super::{LiveAgents, agents, projects, tunnels, volumes};
 use crate::call::RequestContext;
 use crate::error::ApiError;
-use bramble_compose::{Cluster, Facts, Plan, TranslateError};
-use bramble_core::model::{AppId, GroupId, Role};
+use bramble_compose::{Cluster, Definition, Facts, Plan, TranslateError};
+use bramble_core::model::{App, AppId, GroupId, Role};
 use bramble_master::image_updates::resolve_all;
-
-use std::sync::Arc;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
 const CONCURRENT_PLANS_MAX: usize = 2;
 const PLANNING_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The planner's form of each app's current version. Converting all apps would dominate every command about a project.
+#[derive(Default)]
+pub(crate) struct Definitions(Mutex<BTreeMap<AppId, (Weak<App>, Definition)>>);
+
+impl Definitions {
+    fn of(&self, apps: &[Arc<App>]) -> Vec<Definition> {
+        let mut known = self.0.lock();
+        known.retain(|_, (app, _)| app.strong_count() > 0);
+        let definition = |app: &Arc<App>| match known.get(&app.id) {
+            Some((version, definition)) if version.as_ptr() == Arc::as_ptr(app) => {
+                definition.clone()
+            }
+            _ => {
+                let definition = Definition::from(app.as_ref());
+                known.insert(app.id.clone(), (Arc::downgrade(app), definition.clone()));
+                definition
+            }
+        };
+        apps.iter().map(definition).collect()
+    }
+}
 
 /// Returns the facts that the client may see.
 pub(super) fn cluster(call: &RequestContext) -> Cluster {
@@ -53,7 +76,7 @@ pub(super) fn cluster(call: &RequestContext) -> Cluster {
             facts,
         )
     });
-    let apps = apps.iter().map(|app| app.as_ref().into()).collect();
+    let apps = call.shared.definitions.of(&apps);
     let paused = call.api().store.read(|state| {
         let has_stopped = |id: &&AppId| state.instances_of(id).all(|it| it.task.is_none());
         state.paused_apps.iter().filter(has_stopped).map(AppId::to_string).collect()

@@ -27,6 +27,9 @@ def on_update(update):
     status = update["status"]
     if status["state"] == "TASK_RUNNING":
         drivers[0].kill(status["agent_id"]["value"], status["task_id"]["value"])
+    # The agent reconnects when the test gives it an address, which rescinds its offer.
+    if status["state"] in ("TASK_LOST", "TASK_DROPPED"):
+        launched.clear()
     if status["state"] == "TASK_KILLED":
         done.set()
 

@@ -7,7 +7,7 @@ use crate::reconciler::adopt::{Recovery, recovery};
 use crate::reconciler::driver::{Container, Driver};
 use crate::reconciler::event::{Event, TaskEvent};
 use crate::reconciler::task_runner::{Origin, StopRequest, running_update};
-use crate::reconciler::terminal_status::TerminalStatus;
+
 use bramble_core::converge::ObservedState;
 use bramble_core::model::{TaskId, TaskState};
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ impl<P: Driver> Reconciler<P> {
             .chain(self.task_table.records.keys())
             .cloned()
             .collect();
-        let mut reported = Vec::new();
+        let mut exited = Vec::new();
         for id in ids {
             let assignment = self.task_table.assignments.get(&id).cloned();
             let record = self.task_table.records.get(&id);
@@ -34,7 +34,8 @@ impl<P: Driver> Reconciler<P> {
                 Recovery::AdoptCreated(container) => self.adopt(&id, Origin::Created(container)),
                 Recovery::AdoptRunning(container) => self.adopt_running(&id, container),
                 Recovery::Report(terminal) => {
-                    reported.push((self.report_missed_exit(&id, terminal).await, id))
+                    self.driver.release(&id).await;
+                    exited.push((id, terminal));
                 }
                 Recovery::StartFresh if has_artifacts => self.release_and_clean(&id).await,
                 Recovery::StartFresh => {}
@@ -49,7 +50,12 @@ impl<P: Driver> Reconciler<P> {
                 Recovery::Discard(container) => self.discard(&id, container),
             }
         }
-        // Waiting for each report before the next would cost two flushes for each task.
+        // The ledger commits the reports together only if nothing waits between them. Each commit costs two flushes.
+        let reported = Vec::from_iter(exited.into_iter().map(|(id, terminal)| {
+            let (durable, persisted) = oneshot::channel();
+            self.report_terminal(&id, terminal, durable);
+            (persisted, id)
+        }));
         for (persisted, id) in reported {
             if persisted.await.is_ok() {
                 self.clean(&id).await;
@@ -88,18 +94,6 @@ impl<P: Driver> Reconciler<P> {
         if let Some(reason) = stop_reason {
             self.stop(id, StopRequest { grace_ms, reason: Some(reason) });
         }
-    }
-
-    /// Reports a task that exited while no agent was running. It may be cleaned up once the result has arrived.
-    async fn report_missed_exit(
-        &mut self,
-        id: &TaskId,
-        terminal: TerminalStatus,
-    ) -> oneshot::Receiver<()> {
-        self.driver.release(id).await;
-        let (durable, persisted) = oneshot::channel();
-        self.report_terminal(id, terminal, durable);
-        persisted
     }
 
     async fn release_and_clean(&self, id: &TaskId) {
